@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 )
 
 // All metadata groups have group 0's master key, and a node keeps one password for them, in group 0's directory (D31).
@@ -187,7 +188,7 @@ func PasswordDir(n *Node) Layout {
 	return n.Dir
 }
 
-func (l Layout) hasPassword() bool { return l.Protected() || exists(l.FS(), l.diskPassword()) }
+func (l Layout) hasPassword() bool { return l.Protected() || osfs.MayExist(l.FS(), l.diskPassword()) }
 
 // hasKeys reports whether the directory has a keyring. After an error it assumes so.
 func (l Layout) hasKeys() bool {

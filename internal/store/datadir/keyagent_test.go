@@ -4,10 +4,12 @@ import (
 	"errors"
 	"log/slog"
 	"os"
+	"syscall"
 	"testing"
 
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/ditto"
 )
 
 // A group whose password has diverged is converted on a node that does not vote in group 0. It opens after a restart at
@@ -63,5 +65,18 @@ func TestPasswordStaysIfGroupsCannotBeListed(t *testing.T) {
 	}
 	if err := new(KeyAgent).ForgetPassword(l); err == nil || !l.hasPassword() {
 		t.Errorf("error: %v; the password was kept: %t", err, l.hasPassword())
+	}
+}
+
+// An unreadable marker must not make the data directory unprotected, or the next password would be written to the disk.
+func TestUnreadableProtectionMarker(t *testing.T) {
+	for _, suffix := range []string{"", ditto.Suffix} {
+		l := Layout{t.TempDir()}
+		if err := os.Symlink(l.marker()+suffix, l.marker()+suffix); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := l.ReadPassword(l.FS()); !errors.Is(err, syscall.ELOOP) || l.Password() == l.diskPassword() {
+			t.Errorf("protected%s: the password is in %s, and reading it gives %v", suffix, l.Password(), err)
+		}
 	}
 }

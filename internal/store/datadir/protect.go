@@ -55,11 +55,11 @@ func (l Layout) Password() string {
 	return l.diskPassword()
 }
 
-// Protected reports whether the password must stay off the disk.
-func (l Layout) Protected() bool { return exists(l.FS(), l.marker()) }
+// Protected reports whether the password must stay off the disk. After an I/O error it assumes so.
+func (l Layout) Protected() bool { return osfs.MayExist(l.FS(), l.marker()) }
 
 // Locked reports whether the data directory is protected, and has not been given its password since the machine started.
-func (l Layout) Locked() bool { return l.Protected() && !exists(osfs.OS{}, l.memoryPassword()) }
+func (l Layout) Locked() bool { return l.Protected() && !osfs.Exists(osfs.OS{}, l.memoryPassword()) }
 
 // UnlockAdvice is the next step for a locked data directory.
 func (l Layout) UnlockAdvice() string {
@@ -106,6 +106,9 @@ type StoredPassword struct {
 
 // ReadPassword returns the zero value if Strake keeps no password here.
 func (l Layout) ReadPassword(fs osfs.FS) (StoredPassword, error) {
+	if _, err := l.FS().Stat(l.marker()); err != nil && !osfs.Absent(err) {
+		return StoredPassword{}, fsapi.Wrap(fsapi.IO, err, "look for the password")
+	}
 	text, err := osfs.ReadFile(fs, l.Password())
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return StoredPassword{}, fsapi.Wrap(fsapi.IO, err, "read the password")
@@ -137,7 +140,7 @@ func (l Layout) WritePassword(fs osfs.FS, p StoredPassword) (err error) {
 	if err = osfs.ReplaceFile(fs, l.memoryPassword(), p.Memory, 0o600); err == nil {
 		err = os.Lchown(l.memoryPassword(), l.owner(), -1)
 	}
-	if err == nil && !l.Protected() {
+	if err == nil && !osfs.Exists(l.FS(), l.marker()) {
 		err = osfs.ReplaceFile(fs, l.marker(), []byte("The password is not on this disk. 'strake key unlock' asks for it.\n"), 0o600)
 	}
 	return fsapi.Wrap(fsapi.IO, err, "keep the password in memory")

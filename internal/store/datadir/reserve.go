@@ -64,7 +64,7 @@ func keepReserve(fs osfs.FS, dir Layout, lock io.Closer) *reserve {
 // openReserve finds the reserve, and releases what a start needs.
 func openReserve(fs osfs.FS, dir Layout) *reserve {
 	r := &reserve{fs: fs, dir: dir}
-	for r.held < reserveUnits && exists(fs, r.file(r.held)) {
+	for r.held < reserveUnits && osfs.Exists(fs, r.file(r.held)) {
 		r.held++
 	}
 	// In a copy of the data directory the files have no blocks, so all are allocated again.
@@ -89,11 +89,6 @@ func (r *reserve) Close() error {
 	return r.lock.Close()
 }
 
-func exists(fs osfs.FS, name string) bool {
-	_, err := fs.Stat(name)
-	return err == nil
-}
-
 func (r *reserve) file(i int) string { return filepath.Join(r.dir.Reserve(), strconv.Itoa(i)) }
 
 // adjust releases space on a disk that is full, and takes it back when there is room.
@@ -113,7 +108,7 @@ func (r *reserve) adjust() {
 			return
 		}
 		// A directory in which no store was made must stay empty.
-		if c.Avail < leave+unit || !exists(r.fs, r.dir.Meta()) && !exists(r.fs, r.dir.Raft()) && !exists(r.fs, r.dir.bucket()) {
+		if c.Avail < leave+unit || !osfs.Exists(r.fs, r.dir.Meta()) && !osfs.Exists(r.fs, r.dir.Raft()) && !osfs.Exists(r.fs, r.dir.bucket()) {
 			return
 		}
 		if r.fs.MkdirAll(r.dir.Reserve(), 0o700) != nil {

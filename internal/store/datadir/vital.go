@@ -113,7 +113,7 @@ func lockFor(path string) (unlock func()) {
 func (v vitalFS) OpenFile(path string, flag int, perm fs.FileMode) (osfs.File, error) {
 	if f, ok := v.file(path); ok && flag == os.O_RDONLY {
 		s := f.Load()
-		if path = s.Source; s.Err != nil && !exists(v.OS, path) && exists(v.OS, path+ditto.Suffix) {
+		if path = s.Source; s.Err != nil && !osfs.Exists(v.OS, path) && osfs.Exists(v.OS, path+ditto.Suffix) {
 			return nil, s.Err // damaged, which must not pass for absent
 		}
 	}
@@ -123,8 +123,8 @@ func (v vitalFS) OpenFile(path string, flag int, perm fs.FileMode) (osfs.File, e
 func (v vitalFS) Stat(path string) (fs.FileInfo, error) {
 	info, err := v.OS.Stat(path)
 	if _, ok := v.file(path); ok && err != nil {
-		if second, err := v.OS.Stat(path + ditto.Suffix); err == nil {
-			return second, nil
+		if second, err := v.OS.Stat(path + ditto.Suffix); !osfs.Absent(err) { // it is absent only if both copies are
+			return second, err
 		}
 	}
 	return info, err
@@ -161,7 +161,7 @@ func (v vitalFS) Rename(from, to string) error {
 	}
 	if f, ok := v.file(from); ok { // it is set aside, for which the good copy is enough
 		defer lockFor(from)()
-		if from = f.Load().Source; !exists(v.OS, from) {
+		if from = f.Load().Source; !osfs.Exists(v.OS, from) {
 			from += ditto.Suffix
 		}
 		if err := v.OS.Rename(from, to); err != nil {
@@ -263,7 +263,7 @@ func passwordElsewhere(n *Node) func() ([]byte, error) {
 // has opened the keyring. Only a server calls it: a tool may be given the password just once.
 func EraseMovedPassword(n *Node) {
 	second, read := n.Dir.diskPassword()+ditto.Suffix, passwordElsewhere(n)
-	if read == nil || !exists(osfs.OS{}, second) {
+	if read == nil || !osfs.Exists(osfs.OS{}, second) {
 		return
 	}
 	if password, err := read(); err == nil && n.Dir.opens(password) {

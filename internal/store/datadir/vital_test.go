@@ -20,7 +20,7 @@ func TestVitalFileActsAsOne(t *testing.T) {
 			t.Fatal(err)
 		}
 		data, err := osfs.ReadFile(fs, l.Voter())
-		if names, _ := fs.ReadDir(l.Cluster()); string(ditto.Unseal(data)) != "{}" || len(names) != 1 || names[0] != "voter" || !exists(fs, l.Voter()) {
+		if names, _ := fs.ReadDir(l.Cluster()); string(ditto.Unseal(data)) != "{}" || len(names) != 1 || names[0] != "voter" || !osfs.Exists(fs, l.Voter()) {
 			t.Errorf("with only the copy: read %q, %v; listed %q", data, err, names)
 		}
 		err = end(l.Voter())
@@ -55,7 +55,7 @@ func TestPasswordCopyGoesOnlyAfterAMove(t *testing.T) {
 			err = errors.Join(err, os.Symlink(moved, l.Password()))
 		}
 		err = errors.Join(err, open(c.mode))
-		first, second := exists(osfs.OS{}, l.Password()), exists(osfs.OS{}, l.Password()+ditto.Suffix)
+		first, second := osfs.Exists(osfs.OS{}, l.Password()), osfs.Exists(osfs.OS{}, l.Password()+ditto.Suffix)
 		if err != nil || first == c.given || second != c.wantCopy {
 			t.Errorf("%s: %v; the password exists: %v, its copy: %v", name, err, first, second)
 		}
