@@ -72,10 +72,7 @@ func (r *kitRebuild) leftovers() (list []string, err error) {
 	return list, nil
 }
 
-func (r *kitRebuild) has(path string) bool {
-	_, err := r.run.FS.Stat(path)
-	return !errors.Is(err, os.ErrNotExist)
-}
+func (r *kitRebuild) mayHave(path string) bool { return osfs.MayExist(r.run.FS, path) }
 
 // refuseStore fails unless the data directory is empty or its contents can safely be moved aside. That is true
 // of an empty store, of a cache, of an interrupted recovery, and of this store if no server has changed its
@@ -87,11 +84,11 @@ func (r *kitRebuild) refuseStore(ctx context.Context) error {
 	}
 	const other = "give another directory with --data"
 	switch {
-	case err != nil || len(left) == 0 || r.has(r.run.Dir.Recovering()):
+	case err != nil || len(left) == 0 || osfs.Exists(r.run.FS, r.run.Dir.Recovering()):
 		return err
-	case r.has(r.run.Dir.Voter()):
+	case r.mayHave(r.run.Dir.Voter()):
 		return refuse("a voter of a cluster", other)
-	case !r.has(r.run.Dir.Keyring()):
+	case !r.mayHave(r.run.Dir.Keyring()):
 		return refuse(filepath.Base(left[0])+" but no Strake store", "give an empty directory with --data")
 	}
 	same := false
@@ -99,7 +96,7 @@ func (r *kitRebuild) refuseStore(ctx context.Context) error {
 		same, _ = true, keys.Close() // it only wipes
 	}
 	if names, _ := osfs.Contents(r.run.FS, r.run.Dir.Meta()); len(names) == 0 { // what cannot be read is kept aside, too
-		if same || r.has(filepath.Join(r.run.Dir.Path, config.KeptEngineFile)) {
+		if same || osfs.Exists(r.run.FS, filepath.Join(r.run.Dir.Path, config.KeptEngineFile)) {
 			return nil
 		}
 		return refuse("the keyring of another store, or one older than the kit", other)
@@ -172,10 +169,12 @@ func (r *kitRebuild) moveAside(paths []string, aside string) error {
 	if err := osfs.MkdirSynced(r.run.FS, aside, 0o700); err != nil {
 		return err
 	}
-	if password, err := osfs.ReadFile(r.run.FS, r.run.Dir.Password()); err == nil && !r.run.Dir.Protected() { // both keyrings need it
-		if err := osfs.ReplaceFile(r.run.FS, datadir.Layout{Path: aside}.Password(), password, 0o600); err != nil {
-			return err
-		}
+	password, err := r.run.Dir.ReadPassword(r.run.FS) // both keyrings need it
+	if err != nil {
+		return err
+	}
+	if err := (datadir.Layout{Path: aside}).WritePassword(r.run.FS, datadir.StoredPassword{Disk: password.Disk}); err != nil {
+		return err
 	}
 	for _, path := range paths {
 		to := aside + strings.TrimPrefix(path, r.run.Dir.Path)

@@ -20,7 +20,7 @@ import (
 func (k *KitRecovery) ResetPassword(ctx context.Context, groups []uint32) (done bool, err error) {
 	n := datadir.New(k.cfg, slog.New(slog.DiscardHandler))
 	r := &kitRebuild{KitRecovery: k, run: &rebuild{Node: n}}
-	if k.engine() != nil || r.run.refuseMeta() == nil || r.has(n.Dir.Voter()) || r.has(n.Dir.Recovering()) {
+	if k.engine() != nil || r.run.refuseMeta() == nil || r.mayHave(n.Dir.Voter()) || r.mayHave(n.Dir.Recovering()) {
 		return false, nil
 	}
 	lock, err := n.Dir.Take(n.FS)
