@@ -42,7 +42,10 @@ func (c *clusterRecoverCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	survivors := agent.FindSurvivors(g.ctx, cfg)
+	survivors, err := agent.FindSurvivors(g.ctx, cfg)
+	if err != nil {
+		return err
+	}
 	v, err := survivors.Recover(cfg, c.Alone)
 	if err != nil {
 		return err

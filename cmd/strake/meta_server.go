@@ -57,7 +57,11 @@ func (c *metaLoadCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	if err := (&restorer{survivors: *agent.FindSurvivors(g.ctx, cfg)}).refuseHealthy(cfg.Group); err != nil {
+	survivors, err := agent.FindSurvivors(g.ctx, cfg)
+	if err != nil {
+		return err
+	}
+	if err := (&restorer{survivors: *survivors}).refuseHealthy(cfg.Group); err != nil {
 		return err
 	}
 	in := &progressStream{bar: newProgress(g), what: "read the dump", r: os.Stdin}

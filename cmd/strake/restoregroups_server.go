@@ -69,7 +69,11 @@ func (r *restorer) run(f configFlags, from origins, restore restoreStore) error 
 		known.Data.Dir = os.DevNull
 	}
 	from = origins{absolute(from.backups), absolute(from.drives)}
-	r.survivors = *agent.FindSurvivors(g.ctx, known)
+	survivors, err := agent.FindSurvivors(g.ctx, known)
+	if err != nil {
+		return err
+	}
+	r.survivors = *survivors
 	if g.group != nil {
 		return r.group(node, uint32(*g.group), from, restore)
 	}

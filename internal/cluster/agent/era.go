@@ -9,6 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/cluster/voter"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
@@ -22,7 +23,7 @@ func votersOf(members []member.Member) []string { return member.Names(member.Vot
 func storedHolding(at datadir.Layout, name string) locate.Holding {
 	if state, err := voter.OpenState(at.FS(), at.Voter()); err == nil && !state.Ended() {
 		return locate.Holding{Term: state.Term(), Voters: votersOf(state.Members())}
-	} else if err != nil && mayExist(at.FS(), at.Meta()) {
+	} else if err != nil && osfs.MayExist(at.FS(), at.Meta()) {
 		return locate.Holding{Voters: []string{name}}
 	}
 	return locate.Holding{}

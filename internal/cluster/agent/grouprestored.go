@@ -6,6 +6,7 @@ import (
 	"os"
 
 	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
 )
@@ -19,7 +20,7 @@ import (
 func HasGroup(dataDir string, number uint32) bool {
 	at := datadir.Layout{Path: dataDir}.Group(number)
 	names, err := os.ReadDir(at.Meta())
-	return len(names) > 0 || err != nil && !errors.Is(err, os.ErrNotExist) || mayExist(at.FS(), at.Voter())
+	return len(names) > 0 || err != nil && !errors.Is(err, os.ErrNotExist) || osfs.MayExist(at.FS(), at.Voter())
 }
 
 // GroupPlaces returns GroupPlace for each of places, omitting directories that are known to be missing or empty.

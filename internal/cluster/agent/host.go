@@ -42,6 +42,8 @@ type Host struct {
 	latest    atomic.Pointer[peer.Map]          // nil: there is none
 	newMap    chans.Broadcast
 	running   sync.WaitGroup
+	memberErr error // why NewHost found no membership
+	mapErr    error // why NewHost could not read the stored map
 
 	changing   sync.Mutex            // held while a file is written, or parts are started; taken before mu
 	records    map[uint32]partRecord // guarded by changing
@@ -96,11 +98,12 @@ func NewHost(cfg config.Config, log *slog.Logger, serve ServePart) *Host {
 	}
 	n, stored := &h.node, (*peer.Map)(nil)
 	h.recordsErr = readJSON(n.FS, h.recordsFile(), &h.records)
-	if m, err := member.OpenMembership(n.FS, n.Dir.Cluster(), n.Clock); err == nil {
+	var m *member.Membership
+	if m, h.memberErr = member.OpenMembership(n.FS, n.Dir.Cluster(), n.Clock); h.memberErr == nil {
 		h.member.Store(m)
-		if err := readJSON(n.FS, n.Dir.ClusterMap(), &stored); err != nil {
+		if h.mapErr = readJSON(n.FS, n.Dir.ClusterMap(), &stored); h.mapErr != nil {
 			stored = nil
-			log.Warn("further groups wait until the leader sends the cluster map again", "err", err)
+			log.Warn("further groups wait until the leader sends the cluster map again", "err", h.mapErr)
 		}
 	}
 	h.latest.Store(stored)
@@ -308,7 +311,7 @@ func (h *Host) Client(number uint32) *client.Client {
 // the group reports the missing directory itself.
 func (h *Host) makeGroupDirs(path string) {
 	for number, state := range h.States() {
-		if groupDir := drives.GroupDir(path, number); state.Ready && !mayExist(h.node.FS, groupDir) {
+		if groupDir := drives.GroupDir(path, number); state.Ready && !osfs.MayExist(h.node.FS, groupDir) {
 			if err := osfs.MkdirSynced(h.node.FS, groupDir, 0o700); err != nil {
 				h.node.Log.Debug("cannot create a group's directory on a drive", "group", number, "path", path, "err", err)
 			}

@@ -44,7 +44,7 @@ func TestGroupDropKeepsOlder(t *testing.T) {
 	if id, err := dir.ReadIdentity(n.FS, room); err != nil || id.ID != 7 {
 		t.Errorf("the older drive is gone: %v", err)
 	}
-	if mayExist(n.FS, drives.GroupDir(fresh, 1)) {
+	if osfs.MayExist(n.FS, drives.GroupDir(fresh, 1)) {
 		t.Error("the group's own directory is there")
 	}
 }

@@ -50,7 +50,7 @@ func Join(ctx context.Context, cfg config.Config, invite string) (out Joined, er
 		return out, err
 	case cfg.Engine.Shared():
 		return out, fsapi.Errorf(fsapi.Invalid, "the configuration keeps a store in a bucket or in TiKV, and a node has none: take [engine] out of it")
-	case made && mayExist(n.FS, n.Dir.Voter()):
+	case made && osfs.MayExist(n.FS, n.Dir.Voter()):
 		return out, fsapi.Errorf(fsapi.Exist, "%s holds the metadata of a voter. If this machine was removed from its cluster, "+
 			"or is to replace itself ('strake cluster invite --replace NAME'), give another directory with --data; "+
 			"its drives can stay where they are", n.Dir.Path)
@@ -90,7 +90,7 @@ func Join(ctx context.Context, cfg config.Config, invite string) (out Joined, er
 // new node number does not reuse its former replicas.
 func setGroupsAside(n *datadir.Node) error {
 	err := n.FS.RemoveAll(n.Dir.ClusterMap())
-	if groups := n.Dir.Groups(); err == nil && mayExist(n.FS, groups) {
+	if groups := n.Dir.Groups(); err == nil && osfs.MayExist(n.FS, groups) {
 		err = cmp.Or(n.FS.Rename(groups, groups+".before-"+datadir.Timestamp(n.Clock.Now())), n.FS.SyncDir(n.Dir.Path))
 	}
 	return fsapi.Wrap(fsapi.IO, err, "put the former groups of this machine aside")
@@ -139,10 +139,4 @@ func joinWithRetry(ctx context.Context, o member.JoinOptions) (*member.Membershi
 			return m, err
 		}
 	}
-}
-
-// mayExist returns false only if path is known to be absent. An I/O error is no proof of that.
-func mayExist(fsys osfs.FS, path string) bool {
-	_, err := fsys.Stat(path)
-	return !errors.Is(err, os.ErrNotExist)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/core/backoff"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
@@ -119,7 +120,7 @@ func (h *Host) serveOnce(ctx context.Context, log *slog.Logger, number uint32, r
 	if m := h.member.Load(); m != nil {
 		name = m.Name()
 	}
-	if made && rec.Restored && !mayExist(n.FS, at.Voter()) {
+	if made && rec.Restored && !osfs.MayExist(n.FS, at.Voter()) {
 		dirs = nil // the restored metadata already lists the drives
 	}
 	if err != nil {

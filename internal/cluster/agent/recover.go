@@ -22,6 +22,9 @@ import (
 	"github.com/strakefs/strake/internal/cluster/voter"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/ditto"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/telemetry"
 	"github.com/strakefs/strake/internal/store/backup"
 	"github.com/strakefs/strake/internal/store/datadir"
@@ -66,17 +69,25 @@ type Survivors struct {
 }
 
 // FindSurvivors takes a census of the members known to the stopped node that cfg describes. The result is empty
-// if the data directory does not belong to a cluster node.
-func FindSurvivors(ctx context.Context, cfg config.Config) *Survivors {
+// if the data directory does not belong to a cluster node. It returns fsapi.IO if a file that names the members
+// cannot be read, since running voters would then count as lost.
+func FindSurvivors(ctx context.Context, cfg config.Config) (*Survivors, error) {
 	h, s := NewHost(cfg, slog.New(slog.DiscardHandler), nil), &Survivors{census: locate.Census{}, voters: map[uint32][]string{}}
+	state, stateErr := voter.OpenState(h.node.FS, h.node.Dir.Voter())
+	for _, err := range []error{h.memberErr, h.mapErr, h.recordsErr, stateErr} {
+		if errors.Is(err, fsapi.IO) && !osfs.Absent(err) {
+			return nil, fsapi.Errorf(fsapi.IO, "cannot find out which nodes still run: %w. Nothing was changed. "+
+				"If that file is lost for good, delete it and its %s, and repeat the command", err, ditto.Suffix)
+		}
+	}
 	self := h.member.Load()
 	if self == nil {
-		return s
+		return s, nil
 	}
 	m, _ := h.Map()
 	m = cmp.Or(m, new(peer.Map))
 	nodes := m.Members
-	if state, err := voter.OpenState(h.node.FS, h.node.Dir.Voter()); err == nil && (nodes == nil || !state.IsAlone()) {
+	if stateErr == nil && (nodes == nil || !state.IsAlone()) {
 		nodes = state.Members()
 	}
 	s.self, s.voters[0] = self.Name(), votersOf(nodes)
@@ -90,12 +101,12 @@ func FindSurvivors(ctx context.Context, cfg config.Config) *Survivors {
 		if number != 0 {
 			at = at.Group(number)
 		}
-		if mayExist(h.node.FS, at.Voter()) {
+		if osfs.MayExist(h.node.FS, at.Voter()) {
 			own[number] = storedHolding(at, s.self)
 		}
 	}
 	s.census[s.self] = locate.Holdings{Groups: own}
-	return s
+	return s, nil
 }
 
 // Vet returns a recovery.Vet that finds further survivors, and then calls judge.

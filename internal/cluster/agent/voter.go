@@ -203,7 +203,7 @@ func forgetMetadata(n *datadir.Node, aside bool) error {
 // interrupted forgetMetadata has moved are gone from paths, so its repetition continues in the same directory.
 func keepEarlierRetirement(n *datadir.Node, dir string, paths []string) error {
 	for _, path := range paths {
-		if mayExist(n.FS, path) && mayExist(n.FS, filepath.Join(dir, filepath.Base(path))) {
+		if osfs.MayExist(n.FS, path) && osfs.MayExist(n.FS, filepath.Join(dir, filepath.Base(path))) {
 			return errors.Join(n.FS.Rename(dir, dir+"-"+datadir.Timestamp(n.Clock.Now())), n.FS.SyncDir(n.Dir.Path))
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/kv/raft"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/problem"
 )
 
@@ -52,7 +53,7 @@ func (v *replica) open(ctx context.Context) (*raft.Node, error) {
 
 // onlyCopy reports whether this node's standalone store has yet to bootstrap the Raft group.
 func (v *replica) onlyCopy() bool {
-	return v.state.First() && !v.state.Begun() && mayExist(v.node.FS, v.node.Dir.Meta())
+	return v.state.First() && !v.state.Begun() && osfs.MayExist(v.node.FS, v.node.Dir.Meta())
 }
 
 func (v *replica) tryOpen() (*raft.Node, error) {
