@@ -268,3 +268,17 @@ func TestDirectRefused(t *testing.T) {
 		must(t, d.Close())
 	}
 }
+
+// A directory that has lost its identity may still hold the drives of metadata groups.
+func TestInitReportsUnreadableGroups(t *testing.T) {
+	m := osfstest.NewMem(osfstest.MemOptions{})
+	must(t, m.MkdirAll("/drive/.strake/groups/1", 0o700))
+	wantKind(t, dir.Init(m, "/drive", dir.Identity{ID: 7}), fsapi.NotEmpty)
+	failing := osfstest.NewFault(m, func(c osfstest.Call) (out osfstest.Outcome) {
+		if c.Name == "/drive/.strake/groups" {
+			out.Err = syscall.EIO
+		}
+		return out
+	})
+	wantKind(t, dir.Init(failing, "/drive", dir.Identity{ID: 7}), fsapi.IO)
+}

@@ -140,7 +140,11 @@ func Init(fsys osfs.FS, root string, id Identity) error {
 			if old, err := ReadIdentity(fsys, root); !errors.Is(err, fsapi.NotExist) {
 				return fsapi.Errorf(fsapi.Exist, "%s is already drive %s", root, old.ID)
 			}
-			if groups, _ := fsys.ReadDir(path.Join(Private(root), "groups")); len(groups) > 0 { // usually does not exist
+			groups, err := fsys.ReadDir(path.Join(Private(root), "groups"))
+			if err != nil && !osfs.Absent(err) {
+				return fsapi.Wrap(kindOf(err), err, "make drive")
+			}
+			if len(groups) > 0 {
 				return fsapi.Errorf(fsapi.NotEmpty, "make drive in %s: it holds drives of metadata groups in %s; give an empty directory",
 					root, privateDir)
 			}
