@@ -73,6 +73,18 @@ func (d Dir) lossReports() (paths []string) {
 	return paths
 }
 
+// refusedFiles returns the paths of the files that setAside has saved. A directory that cannot be listed stands in
+// for its files, so that the status does not call everything saved.
+func (d Dir) refusedFiles() (paths []string) {
+	_ = filepath.WalkDir(d.join(refusedName), func(path string, e fs.DirEntry, err error) error { // it returns no error
+		if err != nil && !osfs.Absent(err) || err == nil && !e.IsDir() {
+			paths = append(paths, path)
+		}
+		return nil
+	})
+	return paths
+}
+
 // open turns the dirty marker of an earlier mount, if there is one, into a loss report, and creates a clean marker.
 func (m *lossMarker) open() error {
 	if err := os.Rename(m.dir.join(dirtyName), m.dir.newLossReport()); err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -366,14 +366,7 @@ func (s *spool) flush(ctx context.Context, ino fsapi.Ino) error {
 // status fills in the spool's part of a Status.
 func (s *spool) status() (st api.OfflineStatus) {
 	st.Lost = s.dir.lossReports()
-	dirs, _ := os.ReadDir(s.dir.join(refusedName)) // the directory usually does not exist
-	for _, d := range dirs {
-		dir := filepath.Join(s.dir.join(refusedName), d.Name())
-		files, _ := os.ReadDir(dir)
-		for _, f := range files {
-			st.Refused = append(st.Refused, filepath.Join(dir, f.Name()))
-		}
-	}
+	st.Refused = s.dir.refusedFiles()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	sizes := map[fsapi.Ino]int64{} // a batch may not have replaced the one before it yet

@@ -91,7 +91,7 @@ func (d Dir) Remove() (left string, err error) {
 	_ = os.Remove(d.join(refusedName))
 	_ = os.Remove(string(d))
 	for _, dir := range []string{string(d), d.join(refusedName)} {
-		if _, statErr := os.Stat(dir); statErr == nil {
+		if osfs.MayExist(osfs.OS{}, dir) {
 			left = dir
 		}
 	}
