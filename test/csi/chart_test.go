@@ -17,6 +17,7 @@ func TestChart(t *testing.T) {
 		helm = servers.Find(t, "helm")
 	}
 	const chart = "../../deploy/helm/strake"
+	const unquoted = `storageClasses=[{"name": "x", "parameters": {"trash": false, "uid": 1000680000}}]` // as Helm reads a values file
 	outside := []string{"--set", "server.url=https://nas:7420", "--set", "server.token=x"}
 	inside := []string{"--set", "server.deploy=true", "--set", "server.clients={192.168.10.0/24}"}
 	for _, c := range []struct {
@@ -27,6 +28,8 @@ func TestChart(t *testing.T) {
 	}{
 		{values: outside, want: "--nfs=nas:2049"},
 		{values: append([]string{"--set", "server.ca=PEM", "--set", "storageClasses[0].parameters.copies=hot:2", "--set", "storageClasses[0].name=x"}, outside...), want: `copies: "hot:2"`},
+		{values: append([]string{"--set-json", unquoted}, outside...), want: `trash: "off"`},
+		{values: append([]string{"--set-json", unquoted}, outside...), want: `uid: "1000680000"`},
 		{values: outside, want: "--protocol=nfs"},
 		{values: outside, want: "seLinuxOptions: {type: spc_t"},
 		{values: outside, want: "path: /var/lib/kubelet/plugins/csi.strakefs.github.io/socket,", lacks: "path: /var/lib/kubelet/plugins/csi.strakefs.github.io,"},

@@ -29,7 +29,8 @@ mountOptions: {{- toYaml . | nindent 2 }}
 {{- with .parameters }}
 parameters:
   {{- range $name, $value := . }}
-  {{ $name }}: {{ $value | toString | quote }}
+  {{- /* YAML reads an unquoted off as false. Helm reads numbers as floats, and prints large ones with an exponent. */}}
+  {{ $name }}: {{ eq (toJson $value) "false" | ternary "off" (kindIs "string" $value | ternary $value (toJson $value)) | quote }}
   {{- end }}
 {{- end }}
 {{- end }}
