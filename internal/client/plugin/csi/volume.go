@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/client"
@@ -198,6 +199,11 @@ func (s *volumes) delete(ctx context.Context, i id) error {
 		return err
 	}
 	permanent := r.Parameters.OnDelete == onDeletePurge
+	if !permanent {
+		if err := ignoreNotExist(s.shareTrashPolicy(ctx, i, r.Disk)); err != nil {
+			return err
+		}
+	}
 	if r.Disk {
 		if permanent {
 			if err := ignoreNotExist(s.c.SetPolicy(ctx, i.volume, i.diskPath(), "trash=off")); err != nil {
@@ -213,6 +219,21 @@ func (s *volumes) delete(ctx context.Context, i id) error {
 		return s.purge(ctx, i.volume, i.volumeDir(), i.filesPath())
 	}
 	return ignoreNotExist(s.c.Remove(ctx, i.volume, i.volumeDir(), true))
+}
+
+// shareTrashPolicy gives a volume's directory the trash period that is set on its content. The record then stays in
+// the trash as long as the content, which is no volume without it.
+func (s *volumes) shareTrashPolicy(ctx context.Context, i id, disk bool) error {
+	shown, err := client.Invoke(ctx, s.c, apiv1.ShowPolicy, api.PathReq{Volume: i.volume, Path: i.dataPath(disk)})
+	if err != nil {
+		return err
+	}
+	for pair := range strings.FieldsSeq(shown.Explicit) {
+		if strings.HasPrefix(pair, "trash=") {
+			return s.c.SetPolicy(ctx, i.volume, i.volumeDir(), pair)
+		}
+	}
+	return nil
 }
 
 // expand grows a volume to size bytes. It never shrinks a volume, or sets a quota on one that has none.

@@ -1,6 +1,7 @@
 package csi
 
 import (
+	"errors"
 	"os/exec"
 	"slices"
 	"testing"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -36,4 +38,37 @@ func TestPartialClone(t *testing.T) {
 	leaves(s.delete(ctx, id{"v", "a"}), ".b.part")
 	leaves(c.sweep(ctx, time.Now().Add(-time.Hour)), ".b.part")
 	leaves(c.sweep(ctx, time.Now().Add(time.Hour)))
+}
+
+// A deleted claim can be restored for as long as its class says, which needs the record beside the content.
+func TestRecordStaysInTrashWithContent(t *testing.T) {
+	ctx, data := t.Context(), t.TempDir()
+	harness.Serve(t, exec.Command(harness.Program(t), "serve", "--data", data, "--listen", "off"))
+	const day = 24 * time.Hour
+	for name, c := range map[string]struct {
+		policy string
+		disk   bool
+		kept   time.Duration
+	}{
+		"files":   {policy: "compression=s2 trash=7d", kept: 7 * day},
+		"disk":    {policy: "trash=7d", disk: true, kept: 7 * day},
+		"default": {kept: day},
+		"off":     {policy: "trash=off"},
+	} {
+		s := &volumes{server{client.Dial("", "", data)}, name}
+		v := volume{id: id{name, "pvc"}, size: 1 << 20, volumeRecord: volumeRecord{Disk: c.disk, Parameters: parameters{Policy: c.policy}}}
+		if err := errors.Join(s.provision(ctx, &v, nil), s.delete(ctx, v.id), s.delete(ctx, v.id)); err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		trash, err := client.Invoke(ctx, s.c, apiv1.ListTrash, api.TrashList{Volume: name})
+		hasRecord := slices.ContainsFunc(trash.Entries, func(e api.TrashEntry) bool { return e.Path == v.id.recordPath() })
+		if err != nil || hasRecord != (c.kept > 0) {
+			t.Errorf("%s: the trash has %+v, %v", name, trash.Entries, err)
+		}
+		for _, e := range trash.Entries {
+			if got := e.Expires.Sub(e.Deleted); got != c.kept {
+				t.Errorf("%s: %s is kept for %v, want %v", name, e.Path, got, c.kept)
+			}
+		}
+	}
 }
