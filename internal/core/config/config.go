@@ -134,7 +134,7 @@ type KMS struct {
 	TokenFile       string `toml:"token_file" doc:"transit: file that holds a token, read at each request. Empty, without role_id: the environment variable VAULT_TOKEN or BAO_TOKEN."`
 	RoleID          string `toml:"role_id" doc:"transit: role id of an AppRole."`
 	SecretIDFile    string `toml:"secret_id_file" doc:"transit: file that holds the AppRole's secret id."`
-	Region          string `toml:"region" doc:"aws: region."`
+	Region          string `toml:"region" doc:"aws: region; required."`
 	CredentialsFile string `toml:"credentials_file" doc:"aws: shared credentials file, read at each request. Empty: the environment variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN."`
 	Profile         string `toml:"profile" doc:"aws: profile in that file." default:"default"`
 }

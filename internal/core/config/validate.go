@@ -167,8 +167,8 @@ func (e *Engine) validate() error {
 	return nil
 }
 
-// validateKeys checks the names of the keys that wrap the keyring. A key service's own options are checked when
-// its client is created.
+// validateKeys checks the names of the keys that wrap the keyring, and that each key service has its required
+// options. Their values are checked when its client is created.
 func (c *Config) validateKeys() error {
 	seen := map[string]bool{"password": true, "file": true}
 	for i, k := range c.KMS {
@@ -177,6 +177,14 @@ func (c *Config) validateKeys() error {
 			return refuse("kms "+strconv.Itoa(i+1)+": name", "is %q: want 1 to 64 bytes without commas and spaces", k.Name)
 		case seen[k.Name]:
 			return refuse("kms "+strconv.Quote(k.Name)+": name", "is taken: two wrappings cannot have one name")
+		case k.Provider != "transit" && k.Provider != "aws":
+			return refuse("kms "+strconv.Quote(k.Name)+": provider", "is %q: want transit or aws", k.Provider)
+		case k.Key == "":
+			return refuse("kms "+strconv.Quote(k.Name)+": key", "is not set: name the key in that service")
+		case k.Provider == "transit" && k.Address == "":
+			return refuse("kms "+strconv.Quote(k.Name)+": address", "is not set: want https://HOST:PORT")
+		case k.Provider == "aws" && k.Region == "":
+			return refuse("kms "+strconv.Quote(k.Name)+": region", "is not set: want one such as eu-central-1")
 		}
 		seen[k.Name] = true
 	}
