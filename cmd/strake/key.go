@@ -190,7 +190,27 @@ func (c *keyWrapCmd) Run(g *globals) error {
 			return err
 		}
 	}
-	return change(g, apiv1.WrapKeyring, req, c.Name, "%s opens the keyring from now on")
+	var before string
+	if c.Name == "file" {
+		before = keyFileFingerprint(g)
+	}
+	err := change(g, apiv1.WrapKeyring, req, c.Name, "%s opens the keyring from now on")
+	if err == nil && before != "" && keyFileFingerprint(g) != before {
+		printWarning("the key file was missing or changed, so your copies of the earlier one no longer open the keyring. " +
+			"Copy the new file, or put the earlier one back and repeat this command")
+	}
+	return err
+}
+
+// keyFileFingerprint identifies the key file that wraps the keyring. It returns "" if there is none, or after an error.
+func keyFileFingerprint(g *globals) string {
+	keys, _ := client.Invoke(g.ctx, g.client(), apiv1.ListKeys, api.Empty{}) // it serves only a warning
+	for _, w := range keys.Wrappings {
+		if w.Kind == "file" {
+			return w.Key
+		}
+	}
+	return ""
 }
 
 type keyUnwrapCmd struct {

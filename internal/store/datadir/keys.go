@@ -122,7 +122,8 @@ func (n *Node) FreshKEK(name, text string) (keyring.KEK, error) {
 func (n *Node) kmsKEK(name string) (keyring.KEK, error) {
 	i := slices.IndexFunc(n.Config.KMS, func(k config.KMS) bool { return k.Name == name })
 	if i < 0 {
-		return nil, fsapi.Errorf(fsapi.Invalid, "%q is neither password nor file nor the name of a [[kms]] in the configuration", name)
+		return nil, fsapi.Errorf(fsapi.Invalid, "%q is neither password nor file nor the name of a [[kms]] in the configuration. "+
+			"If you have just added it, restart the server", name)
 	}
 	w, err := n.kms(&n.Config.KMS[i])
 	if err != nil {
