@@ -171,12 +171,13 @@ func (s *state) session(sess *session, now time.Time) (*Identity, error) {
 	case sess.Key == nil && s.deletedUsers[sess.Name].Deleted.After(sess.Created):
 		return nil, fsapi.Errorf(fsapi.Unauthorized, "the user %s was deleted: sign in again", sess.Name)
 	case sess.Guest != nil && userExists:
-		return nil, fsapi.Errorf(fsapi.Unauthorized, "%s is a user here, and cannot be a guest of that name", sess.Name)
+		return nil, fsapi.Errorf(fsapi.Unauthorized,
+			"%s is a user here, so single sign-on cannot use that name: sign in with that user's password, or ask an administrator", sess.Name)
 	case sess.Guest != nil:
 		u = User{Name: sess.Name, Uid: sess.Guest.Uid, Gid: sess.Guest.Gid, Policies: sess.Guest.Policies}
 		if !slices.ContainsFunc(u.Policies, func(p string) bool { return s.policies[p] != nil }) {
 			return nil, fsapi.Errorf(fsapi.Unauthorized,
-				"none of the policies of %s is here: %q (strake access-policy list shows those that are)", sess.Name, u.Policies)
+				"none of the access policies of %s exists: %q. 'strake access-policy list' shows those that do", sess.Name, u.Policies)
 		}
 	case !userExists || sess.Key == nil && u.Created.After(sess.Created):
 		return nil, fsapi.Errorf(fsapi.Unauthorized, "there is no user named %s", sess.Name)
