@@ -124,6 +124,10 @@ func kind(file string) string {
 	return strings.TrimSuffix(numbers.ReplaceAllString(file, "N"), ".copy")
 }
 
+// original returns the object of which file is the second copy in a bucket store, or else file. No store survives
+// the loss of both.
+func original(file string) string { return strings.Replace(file, "/copy/", "/", 1) }
+
 // oneOfEachKind gives the last file of each kind, which is the newest of a log, a fault that depends only on the kind and turn.
 func (s *store) oneOfEachKind(files []string, turn int) (trials [][]damage) {
 	seen, wanted := map[string]bool{}, regexp.MustCompile(s.ciFiles)
@@ -150,7 +154,7 @@ func (s *store) everyFault(files []string) (trials [][]damage) {
 	}
 	for range harness.Size(0, 40) {
 		a, b := onDrives[rand.N(len(onDrives))], onDrives[rand.N(len(onDrives))]
-		if a.place() == b.place() && kind(a.file) != kind(b.file) {
+		if a.place() == b.place() && kind(a.file) != kind(b.file) && original(a.file) != original(b.file) {
 			trials = append(trials, []damage{a, b})
 		}
 	}
