@@ -152,11 +152,7 @@ func (r *rig) do(steps ...chromedp.Action[chromedp.Void]) {
 // see waits until a page has a text.
 func (r *rig) see(text string) {
 	r.Helper()
-	_, err := chromedp.Run(r.ctx, chromedp.Poll[bool](fmt.Sprintf("document.body.innerText.includes(%q)", text)))
-	if err != nil {
-		now, _ := chromedp.Run(r.ctx, chromedp.Evaluate[string]("document.body.innerText"))
-		r.Fatalf("%q is not there: %v. The page says:\n%s", text, err, now)
-	}
+	r.until("document.body.innerText.includes(%q)", text)
 }
 
 func (r *rig) open(hash, text string) {
@@ -165,19 +161,14 @@ func (r *rig) open(hash, text string) {
 	if _, err := chromedp.Run(r.ctx, chromedp.Evaluate[bool](js, chromedp.EvalAwaitPromise)); err != nil {
 		r.Fatal(err)
 	}
-	if _, err := chromedp.Run(r.ctx, chromedp.Poll[bool](`document.querySelector("main").ariaBusy === "false"`)); err != nil {
-		r.Fatalf("%s is not shown: %v", hash, err)
-	}
+	r.until(`document.querySelector("main").ariaBusy === "false"`)
 	r.see(text)
 }
 
 // press clicks the button that has a text, in the dialog if there is one, as soon as it is there.
 func (r *rig) press(text string) {
 	r.Helper()
-	js := fmt.Sprintf(`(() => { const b = [...([...document.querySelectorAll('dialog')].at(-1) ?? document).querySelectorAll('button,a')].find(b => b.textContent === %q); b?.click(); return !!b })()`, text)
-	if _, err := chromedp.Run(r.ctx, chromedp.Poll[bool](js)); err != nil {
-		r.Fatalf("there is no button %q: %v", text, err)
-	}
+	r.until(`(b => (b?.click(), b))([...%s.querySelectorAll('button,a')].find(b => b.textContent === %q))`, inFront, text)
 }
 
 // collect presses every button of the page that opens a form, and answers the commands which the
@@ -324,9 +315,7 @@ func TestConsole(t *testing.T) {
 	if err := os.Rename(away, r.drive(3)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := chromedp.Run(r.ctx, chromedp.Poll[bool](`!document.body.innerText.includes("disk3 is unreachable.")`)); err != nil {
-		t.Fatalf("the drive is back, and the page does not say so: %v", err)
-	}
+	r.until(`!document.body.innerText.includes("disk3 is unreachable.")`)
 
 	r.press("Sign out")
 	r.do(chromedp.WaitVisible("#user"), chromedp.SendKeys("#user", "anna"))

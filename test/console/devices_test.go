@@ -46,8 +46,6 @@ func TestDevices(t *testing.T) {
 	r.do(chromedp.Click(`[aria-label="Revoke Phone"]`))
 	r.see("strake client remove SK")
 	r.press("Revoke")
-	if _, err := chromedp.Run(r.ctx, chromedp.Poll[bool](`document.querySelectorAll("ul.devices li").length === 1`)); err != nil {
-		t.Errorf("the phone is still listed: %v", err)
-	}
+	r.until(`document.querySelectorAll("ul.devices li").length === 1`)
 	r.quiet()
 }
