@@ -29,7 +29,7 @@ func (l *laptop) path(p string) string { return l.home() + "/Strake" + p }
 
 func (l *laptop) command(args ...string) *exec.Cmd {
 	cmd := exec.Command(l.w.program, args...)
-	cmd.Env = []string{"HOME=" + l.home(), "PATH=" + os.Getenv("PATH")}
+	cmd.Env = []string{"HOME=" + l.home(), "XDG_DATA_HOME=" + l.home(), "PATH=" + os.Getenv("PATH")}
 	return cmd
 }
 

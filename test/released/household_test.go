@@ -40,7 +40,7 @@ func TestCredentialsStillWork(t *testing.T) {
 		c.Setenv("STRAKE_CLOCK_AHEAD", "")
 		c.server = harness.Serve(c, c.serveCommand("nas"))
 		cat := c.command("cat", "/home/ann/diary")
-		cat.Env = []string{"XDG_CONFIG_HOME=" + clientsDir, "HOME=" + clientsDir}
+		cat.Env = []string{"XDG_CONFIG_HOME=" + clientsDir, "XDG_DATA_HOME=" + c.TempDir(), "HOME=" + clientsDir}
 		if out, err := cat.CombinedOutput(); err != nil || string(out) != "of ann" {
 			c.Errorf("the paired computer read %q: %v", out, err)
 		}
@@ -55,7 +55,7 @@ func TestLaptopStillComesHome(t *testing.T) {
 		const home = clientsDir + "/away"
 		laptop := func(args ...string) error {
 			cmd := c.command(args...)
-			cmd.Env = []string{"HOME=" + home, "PATH=" + os.Getenv("PATH")}
+			cmd.Env = []string{"HOME=" + home, "XDG_DATA_HOME=" + c.TempDir(), "PATH=" + os.Getenv("PATH")}
 			if out, err := cmd.CombinedOutput(); err != nil {
 				return fmt.Errorf("%w: %s", err, out)
 			}
