@@ -183,8 +183,16 @@ func TestSlowNode(t *testing.T) {
 
 	t.Log("the leader's link is slow")
 	end = leader.throttle()
-	defer end()
+	defer func() { end() }()
 	n.until("status names the leader, and the command that moves the lead", func() string {
+		// The link also drops Raft's heartbeats, so the others may elect a new leader before status names the old one.
+		if elected, _ := n.home(nodes...); elected != leader {
+			t.Logf("%s has lost the lead to %s, whose link is slow from now on", leader.host, elected.host)
+			end()
+			leader, follower = elected, leader
+			follower.reports("is slow", false)
+			end = leader.throttle()
+		}
 		c.s3(follower, "/three/last", "-T", n.file(600<<10)) // it may wait for the leader
 		if out, failure := follower.try("status"); !regexp.MustCompile("the leader " + leader.host + " is slow.*'strake cluster move n").MatchString(out) {
 			return out + failure
