@@ -63,6 +63,8 @@ type world struct {
 	bad     map[part][]byte            // what was done to parts, until they are as they should be
 	seen    map[fsapi.SegmentID]bool
 
+	unrepaired sync.Map // by blob.PartRef: true if the last read that found it bad could not repair it
+
 	steps int
 	trace []string
 	calls *calls
@@ -164,6 +166,9 @@ func (w *world) choose(r *rand.Rand) {
 		OpenDrives:    w.openDrives,
 		PebbleOptions: func(o *pebble.Options) { o.MemTableBytes, o.Rand = memtable, w.jitter },
 		BlobOptions: func(o *blob.Options) {
+			o.OnBadPart = func(b blob.BadPart) {
+				w.unrepaired.Store(blob.PartRef{Segment: b.Segment, Drive: b.Drive}, !b.Repaired)
+			}
 			o.SegmentBytes, o.JournalMaxBytes, o.CacheBytes, o.Workers, o.PrefetchBytes = segment, journal, 128<<10, 1, -1
 			o.Rand = w.ids()
 		},
