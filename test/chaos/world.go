@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/blob/damage"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv/pebble"
@@ -63,7 +64,8 @@ type world struct {
 	bad     map[part][]byte            // what was done to parts, until they are as they should be
 	seen    map[fsapi.SegmentID]bool
 
-	unrepaired sync.Map // by blob.PartRef: true if the last read that found it bad could not repair it
+	unrepaired sync.Map           // by blob.PartRef: true if the last read that found it bad could not repair it
+	registers  []*damage.Register // of each life, with what its scrubs could not repair
 
 	steps int
 	trace []string
@@ -179,6 +181,8 @@ func (w *world) choose(r *rand.Rand) {
 			o.RepairAfter, o.SpindownBatchBytes = 10*time.Minute, 1<<20
 			o.Defrag.IdleTime, o.Defrag.MinDeadBytes, o.Defrag.MinExtents = time.Minute, 1, 1 // the files are small
 			o.Clock, o.Rand = lazy{}, w.jitter
+			o.Damage = damage.New(damage.Options{Meta: o.Meta, MemoryOnly: true, Clock: o.Clock, Log: o.Log})
+			w.registers = append(w.registers, o.Damage)
 		},
 		VFSOptions: func(o *local.Options) {
 			o.MaxDirtyBytes, o.MaxInlineBytes, o.SegmentBytes, o.CachedInodes = 8<<20, inline, max(segment, 128<<10), 30
