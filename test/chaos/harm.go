@@ -136,6 +136,7 @@ func (w *world) replace() error {
 		_ = p.close()
 	}
 	p.gone, p.wanted, p.watch = true, drive.Retired, nil
+	w.wiped.Store(p.id, nil)
 	if err := next.create(w.disk); err != nil {
 		return err
 	}

@@ -64,6 +64,7 @@ type world struct {
 	bad     map[part][]byte            // what was done to parts, until they are as they should be
 	seen    map[fsapi.SegmentID]bool
 
+	wiped      sync.Map           // has the fsapi.DriveID of each drive that is gone, for upkeep's goroutines
 	unrepaired sync.Map           // by blob.PartRef: true if the last read that found it bad could not repair it
 	registers  []*damage.Register // of each life, with what its scrubs could not repair
 
@@ -181,6 +182,7 @@ func (w *world) choose(r *rand.Rand) {
 			o.RepairAfter, o.SpindownBatchBytes = 10*time.Minute, 1<<20
 			o.Defrag.IdleTime, o.Defrag.MinDeadBytes, o.Defrag.MinExtents = time.Minute, 1, 1 // the files are small
 			o.Clock, o.Rand = lazy{}, w.jitter
+			o.Leaving = func(id fsapi.DriveID) bool { _, ok := w.wiped.Load(id); return ok }
 			o.Damage = damage.New(damage.Options{Meta: o.Meta, MemoryOnly: true, Clock: o.Clock, Log: o.Log})
 			w.registers = append(w.registers, o.Damage)
 		},
