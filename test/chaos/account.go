@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/backend/blob"
-	"github.com/strakefs/strake/internal/backend/blob/damage"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/backend/drive"
@@ -214,7 +213,7 @@ func (w *world) auditCopy(s *fsapi.Segment, c *fsapi.Placement) error {
 		}
 		// A repair deletes an unreadable part just before it commits the new one, and a flaky drive may fail that
 		// commit. The record then keeps the part, but the store must have reported it as damaged.
-		if was, _ := p.worn.has(name); !there && was && p.illness() == flaky && w.reportedDamaged(s.ID, d) {
+		if was, _ := p.worn.has(name); !there && was && p.illness() == flaky && w.findings.has(s.ID, d) {
 			w.say("drive %s: a failed repair has removed %s, and has reported it", p, name)
 			w.bad[part{d, name}] = nil
 			continue
@@ -224,14 +223,6 @@ func (w *world) auditCopy(s *fsapi.Segment, c *fsapi.Placement) error {
 		}
 	}
 	return nil
-}
-
-// reportedDamaged reports whether a read or a scrub has found a part bad and could not repair it.
-func (w *world) reportedDamaged(id fsapi.SegmentID, on fsapi.DriveID) bool {
-	if byRead, ok := w.unrepaired.Load(blob.PartRef{Segment: id, Drive: on}); ok && byRead == true {
-		return true
-	}
-	return slices.ContainsFunc(w.registers, func(r *damage.Register) bool { return r.Has(id, on) })
 }
 
 // shared reports whether a segment's wanted copies are those of several policies

@@ -64,9 +64,8 @@ type world struct {
 	bad     map[part][]byte            // what was done to parts, until they are as they should be
 	seen    map[fsapi.SegmentID]bool
 
-	wiped      sync.Map           // has the fsapi.DriveID of each drive that is gone, for upkeep's goroutines
-	unrepaired sync.Map           // by blob.PartRef: true if the last read that found it bad could not repair it
-	registers  []*damage.Register // of each life, with what its scrubs could not repair
+	wiped    sync.Map // has the fsapi.DriveID of each drive that is gone, for upkeep's goroutines
+	findings findings
 
 	steps int
 	trace []string
@@ -169,9 +168,7 @@ func (w *world) choose(r *rand.Rand) {
 		OpenDrives:    w.openDrives,
 		PebbleOptions: func(o *pebble.Options) { o.MemTableBytes, o.Rand = memtable, w.jitter },
 		BlobOptions: func(o *blob.Options) {
-			o.OnBadPart = func(b blob.BadPart) {
-				w.unrepaired.Store(blob.PartRef{Segment: b.Segment, Drive: b.Drive}, !b.Repaired)
-			}
+			o.OnBadPart = w.findings.onBadPart
 			o.SegmentBytes, o.JournalMaxBytes, o.CacheBytes, o.Workers, o.PrefetchBytes = segment, journal, 128<<10, 1, -1
 			o.Rand = w.ids()
 		},
@@ -184,7 +181,7 @@ func (w *world) choose(r *rand.Rand) {
 			o.Clock, o.Rand = lazy{}, w.jitter
 			o.Leaving = func(id fsapi.DriveID) bool { _, ok := w.wiped.Load(id); return ok }
 			o.Damage = damage.New(damage.Options{Meta: o.Meta, MemoryOnly: true, Clock: o.Clock, Log: o.Log})
-			w.registers = append(w.registers, o.Damage)
+			w.findings.addRegister(o.Damage)
 		},
 		VFSOptions: func(o *local.Options) {
 			o.MaxDirtyBytes, o.MaxInlineBytes, o.SegmentBytes, o.CachedInodes = 8<<20, inline, max(segment, 128<<10), 30
