@@ -211,13 +211,6 @@ func (w *world) auditCopy(s *fsapi.Segment, c *fsapi.Placement) error {
 			w.bad[part{d, name}] = nil // likewise: what the drive says of it was bad
 			continue
 		}
-		// A repair deletes an unreadable part just before it commits the new one, and a flaky drive may fail that
-		// commit. The record then keeps the part, but the store must have reported it as damaged.
-		if was, _ := p.worn.has(name); !there && was && p.illness() == flaky && w.findings.has(s.ID, d) {
-			w.say("drive %s: a failed repair has removed %s, and has reported it", p, name)
-			w.bad[part{d, name}] = nil
-			continue
-		}
 		if !there {
 			return fmt.Errorf("segment %v has %s of tier %s on record on drive %s, where it is not (%s)", s.ID, name, c.Tier, p, p.illness())
 		}

@@ -3,7 +3,6 @@ package chaos
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
@@ -103,10 +102,8 @@ func (w *world) oneKey() error {
 
 // calm lets upkeep work until nothing is owed and every part verifies.
 func (w *world) calm() error {
-	// What rot did is found first: nothing can be copied from it. Records may still name a wiped drive, whose parts
-	// this scrub reports as unchecked. The scrubs below must check everything.
-	wiped := slices.ContainsFunc(w.places, func(p *place) bool { return p.gone })
-	if _, err := w.s.Upkeep.Scrub(w.ctx, true); err != nil && (!wiped || !errors.Is(err, fsapi.CodeOutage)) {
+	// What rot did is found first: nothing can be copied from it.
+	if _, err := w.s.Upkeep.Scrub(w.ctx, true); err != nil {
 		return err
 	}
 	var owed error

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
-	"github.com/strakefs/strake/internal/backend/blob/damage"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv/pebble"
@@ -64,8 +63,7 @@ type world struct {
 	bad     map[part][]byte            // what was done to parts, until they are as they should be
 	seen    map[fsapi.SegmentID]bool
 
-	wiped    sync.Map // has the fsapi.DriveID of each drive that is gone, for upkeep's goroutines
-	findings findings
+	wiped sync.Map // has the fsapi.DriveID of each drive that is gone, for upkeep's goroutines
 
 	steps int
 	trace []string
@@ -168,7 +166,6 @@ func (w *world) choose(r *rand.Rand) {
 		OpenDrives:    w.openDrives,
 		PebbleOptions: func(o *pebble.Options) { o.MemTableBytes, o.Rand = memtable, w.jitter },
 		BlobOptions: func(o *blob.Options) {
-			o.OnBadPart = w.findings.onBadPart
 			o.SegmentBytes, o.JournalMaxBytes, o.CacheBytes, o.Workers, o.PrefetchBytes = segment, journal, 128<<10, 1, -1
 			o.Rand = w.ids()
 		},
@@ -180,8 +177,6 @@ func (w *world) choose(r *rand.Rand) {
 			o.Defrag.IdleTime, o.Defrag.MinDeadBytes, o.Defrag.MinExtents = time.Minute, 1, 1 // the files are small
 			o.Clock, o.Rand = lazy{}, w.jitter
 			o.Leaving = func(id fsapi.DriveID) bool { _, ok := w.wiped.Load(id); return ok }
-			o.Damage = damage.New(damage.Options{Meta: o.Meta, MemoryOnly: true, Clock: o.Clock, Log: o.Log})
-			w.findings.addRegister(o.Damage)
 		},
 		VFSOptions: func(o *local.Options) {
 			o.MaxDirtyBytes, o.MaxInlineBytes, o.SegmentBytes, o.CachedInodes = 8<<20, inline, max(segment, 128<<10), 30
