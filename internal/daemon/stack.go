@@ -171,15 +171,9 @@ func (s *stack) start(ctx context.Context) error {
 	}
 	writing, fenced := context.WithCancel(ctx) // ends when another server takes the store over
 	st.Run(ctx, "log flush", func(ctx context.Context) error { defer fenced(); st.FlushLog(ctx); return nil })
-	st.Run(writing, "upkeep", func(ctx context.Context) error { st.Upkeep.Run(ctx); return nil })
-	st.Run(writing, "removed drives", st.RepairRemovedDrives)
-	st.Run(writing, "space", st.Space.Run)
-	st.Run(writing, "drive generations", st.Drives.Guard.Run)
-	st.Run(writing, "checkpoints", st.Backups.Run)
-	st.Run(writing, "bucket usage", st.Billing.Run)
-	st.Run(writing, "metadata repair", st.MetaScrub.Run)
-	st.Run(writing, "volumes", st.Volumes.RunReclaim)
-	st.Run(writing, "schedules", st.Volumes.RunSchedules)
+	for _, loop := range st.WriterLoops() {
+		st.Run(writing, loop.Name, loop.Run)
+	}
 	st.Run(writing, "master key", s.admin.Master.Run)
 	st.Run(writing, "drills", s.drills.Schedule)
 	st.Run(writing, "replicas", s.sites.Run)

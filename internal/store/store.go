@@ -50,6 +50,15 @@ type Options struct {
 	// Leader is set where other nodes can lead as well.
 	Leader *Leader
 
+	// Machine has the file system, the clock and the buckets. The zero value is the real machine.
+	Machine datadir.Machine
+	// WrapDrive is drives.Options.WrapDrive.
+	WrapDrive func(drive.Drive) drive.Drive
+	// TuneBlob and TuneUpkeep, which may be nil, change a layer's options before it is created. Simulations
+	// make limits so small that they are reached.
+	TuneBlob   func(*blob.Options)
+	TuneUpkeep func(*upkeep.Options)
+
 	// RollForward is drives.Options.RollForward for the store's data directory.
 	RollForward func(ctx context.Context, n *datadir.Node, from []drive.Drive, after clock.Stamp, path func(meta.DriveRecord) string) error
 	// CheckDismiss is drives.Options.CheckDismiss for the open store.
@@ -135,7 +144,7 @@ type Store struct {
 // New returns a store with nothing open. If opening it fails, call CloseLayers.
 func New(o Options) *Store {
 	n := &Store{
-		o: o, Node: datadir.New(o.Config, o.Log), Started: time.Now(), Incarnation: identity.NewIncarnation(),
+		o: o, Node: datadir.NewOn(o.Machine, o.Config, o.Log), Started: time.Now(), Incarnation: identity.NewIncarnation(),
 		Trace: trace.NewLog(), Metrics: telemetry.NewRegistry(), Budget: local.NewBudget(o.Config.MemorySizes().Dirty),
 	}
 	n.PasswordPrompt, n.Outages = o.Asked, newOutages(n)
@@ -174,6 +183,9 @@ func (n *Store) OpenMeta(ctx context.Context, mode datadir.Mode) (err error) {
 	}
 	n.Space = n.newSpace()
 	o := meta.Options{Clock: n.Clock, Uptime: host.Uptime, CheckDiskSpace: n.Space.MetaFull, DefaultVolume: n.Config.Volume.Name, Grace: n.Config.GC.Grace}
+	if n.Machine.Uptime != nil {
+		o.Uptime = n.Machine.Uptime
+	}
 	o.DriveLeaving = func(rec meta.DriveRecord) bool {
 		return drives.WantedState(rec).Leaving() || n.Drives != nil && n.Drives.Set.Withheld(rec.ID) // see Manager.Bar
 	}
@@ -280,6 +292,9 @@ func (n *Store) OpenData(ctx context.Context, mode datadir.Mode, nodes drives.No
 	if cluster, ok := nodes.(interface{ WorkerPool() blob.WorkerPool }); ok {
 		o.WorkerPool = cluster.WorkerPool()
 	}
+	if n.o.TuneBlob != nil {
+		n.o.TuneBlob(&o)
+	}
 	if n.Blob, err = blob.New(o); err != nil {
 		return err
 	}
@@ -301,7 +316,7 @@ func (n *Store) OpenData(ctx context.Context, mode datadir.Mode, nodes drives.No
 
 func (n *Store) openDrives(ctx context.Context, mode datadir.Mode, nodes drives.Nodes) (err error) {
 	o := drives.Options{
-		Node: &n.Node, Meta: n.Meta, Engine: n.Engine, Space: n.Space, Trace: n.Trace, Nodes: nodes,
+		Node: &n.Node, Meta: n.Meta, Engine: n.Engine, Space: n.Space, Trace: n.Trace, Nodes: nodes, WrapDrive: n.o.WrapDrive,
 		Started: n.Started, OpenedAt: n.openedAt, Incarnation: n.Incarnation, Shared: n.IsShared(), Follower: n.Follower != nil,
 		CheckDismiss: func(ctx context.Context, id fsapi.DriveID) error { return n.o.CheckDismiss(ctx, n, id) },
 		NodesNeeded:  func(want []fsapi.CopySpec, tier string) int { return blob.NodesNeeded(n.Blob, want, tier) },

@@ -61,7 +61,7 @@ func openBackupDir(_ context.Context, n *datadir.Node, where string, owner *iden
 }
 
 func openBackupBucket(ctx context.Context, n *datadir.Node, where string, owner *identity.Owner) (_ drive.Drive, err error) {
-	store, err := url.All().Open(ctx, where, url.Secrets{}, provider.Options{Counts: n.Meter.Counts(where)})
+	store, err := n.Machine.OpenBucket(ctx, where, url.Secrets{}, provider.Options{Counts: n.Meter.Counts(where)})
 	if err != nil {
 		return nil, err
 	}

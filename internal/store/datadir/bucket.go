@@ -45,13 +45,13 @@ func Below(raw, part string) (string, error) {
 type PartOpener func(ctx context.Context, raw, part string) (object.Store, error)
 
 // partsByURL returns the default PartOpener, which counts its requests in meter.
-func partsByURL(meter *billing.Meter) PartOpener {
+func partsByURL(m Machine, meter *billing.Meter) PartOpener {
 	return func(ctx context.Context, raw, part string) (object.Store, error) {
 		where, err := Below(raw, part)
 		if err != nil {
 			return nil, err
 		}
-		return objecturl.All().Open(ctx, where, objecturl.Secrets{}, provider.Options{Counts: meter.Counts(where)})
+		return m.OpenBucket(ctx, where, objecturl.Secrets{}, provider.Options{Counts: meter.Counts(where)})
 	}
 }
 
@@ -248,6 +248,9 @@ func (n *Node) BucketOptions(ctx context.Context) (bucket.Options, error) {
 	}
 	if n.Config.Engine.Lease {
 		o.Lease = &bucket.Lease{Duration: n.Config.Engine.Term}
+	}
+	if tune := n.Machine.TuneBucketEngine; tune != nil {
+		tune(&o)
 	}
 	return o, nil
 }

@@ -177,7 +177,7 @@ func CopyPassword(n *Node, to string) error {
 	if !n.Dir.hasKeys() || passwordElsewhere(&Node{Config: n.Config, Dir: from}) != nil {
 		return nil
 	}
-	return errors.Join(err, Layout{to}.WritePassword(n.FS, StoredPassword{Disk: p.Disk}))
+	return errors.Join(err, Layout{Path: to}.WritePassword(n.FS, StoredPassword{Disk: p.Disk}))
 }
 
 // PasswordDir returns the directory whose Layout.Password opens n's keyring.

@@ -15,7 +15,7 @@ import (
 // A group whose password has diverged is converted on a node that does not vote in group 0. It opens after a restart at
 // each step, and through group 0's keyring after a change that it has missed.
 func TestConvertGroupKeys(t *testing.T) {
-	ctx, node, cfg := t.Context(), Layout{t.TempDir()}, config.Default()
+	ctx, node, cfg := t.Context(), Layout{Path: t.TempDir()}, config.Default()
 	cfg.Group, cfg.Data.Dir = 1, node.Group(1).Path
 	check := func(errs ...error) {
 		t.Helper()
@@ -33,7 +33,7 @@ func TestConvertGroupKeys(t *testing.T) {
 		return keyring.Password([]byte(text), keyring.Params{Passes: 1, MemoryKiB: 8, Lanes: 1})
 	}
 	n, agent := start(), new(KeyAgent)
-	first, err := keyring.CreateInFormat(ctx, n.FS, Layout{t.TempDir()}.Keyring(), keyring.Format15, password("shared"))
+	first, err := keyring.CreateInFormat(ctx, n.FS, Layout{Path: t.TempDir()}.Keyring(), keyring.Format15, password("shared"))
 	check(err, n.Dir.WritePassword(n.FS, StoredPassword{Disk: []byte("own")}))
 	group, err := keyring.CreateInFormat(ctx, n.FS, n.Dir.Keyring(), keyring.Format15, password("own"))
 	check(err, first.ShareMaster())
@@ -59,7 +59,7 @@ func TestConvertGroupKeys(t *testing.T) {
 }
 
 func TestPasswordStaysIfGroupsCannotBeListed(t *testing.T) {
-	l := Layout{t.TempDir()}
+	l := Layout{Path: t.TempDir()}
 	if err := errors.Join(l.WritePassword(l.FS(), StoredPassword{Disk: []byte("needed")}), os.Symlink(l.Groups(), l.Groups())); err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +71,7 @@ func TestPasswordStaysIfGroupsCannotBeListed(t *testing.T) {
 // An unreadable marker must not make the data directory unprotected, or the next password would be written to the disk.
 func TestUnreadableProtectionMarker(t *testing.T) {
 	for _, suffix := range []string{"", ditto.Suffix} {
-		l := Layout{t.TempDir()}
+		l := Layout{Path: t.TempDir()}
 		if err := os.Symlink(l.marker()+suffix, l.marker()+suffix); err != nil {
 			t.Fatal(err)
 		}

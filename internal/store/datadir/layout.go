@@ -17,7 +17,18 @@ import (
 )
 
 // Layout gives the paths within a data directory. The package comment has an overview.
-type Layout struct{ Path string }
+type Layout struct {
+	Path string
+	fs   osfs.FS // Machine.FS
+}
+
+// disk returns the file system that holds the directory. Unlike FS, it shows both copies of a vital file.
+func (l Layout) disk() osfs.FS {
+	if l.fs == nil {
+		return osfs.OS{}
+	}
+	return l.fs
+}
 
 func (l Layout) lock() string { return filepath.Join(l.Path, "lock") }
 
@@ -97,13 +108,13 @@ func (l Layout) Groups() string { return filepath.Join(l.Path, "groups") }
 // Group returns the data directory of this node's member of a metadata group, numbered from 1. Each group is a
 // store of its own, with the metadata of some of the volumes.
 func (l Layout) Group(number uint32) Layout {
-	return Layout{filepath.Join(l.Groups(), strconv.FormatUint(uint64(number), 10))}
+	return Layout{Path: filepath.Join(l.Groups(), strconv.FormatUint(uint64(number), 10)), fs: l.fs}
 }
 
 // First returns the node's top data directory, which is that of group 0. l may belong to any group.
 func (l Layout) First() Layout {
 	if above := filepath.Dir(l.Path); filepath.Base(above) == "groups" {
-		return Layout{filepath.Dir(above)}
+		return Layout{Path: filepath.Dir(above), fs: l.fs}
 	}
 	return l
 }

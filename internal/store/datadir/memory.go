@@ -25,5 +25,9 @@ func EngineMemoryOf(c *config.Config) EngineMemory {
 // PebbleOptions returns the options for an embedded engine in dir.
 func (n *Node) PebbleOptions(dir string) pebble.Options {
 	m := EngineMemoryOf(&n.Config)
-	return pebble.Options{FS: n.FS, Dir: dir, CacheBytes: m.Cache, MaxMemTableBytes: m.MemTable, TailBytes: m.Tail, Log: n.Log}
+	o := pebble.Options{FS: n.FS, Dir: dir, CacheBytes: m.Cache, MaxMemTableBytes: m.MemTable, TailBytes: m.Tail, Log: n.Log}
+	if tune := n.Machine.TunePebble; tune != nil {
+		tune(&o)
+	}
+	return o
 }

@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"cmp"
 	"context"
 	"crypto/hkdf"
 	"crypto/sha256"
@@ -24,12 +25,13 @@ import (
 // Node holds the state that a process needs before it opens a store: the configuration, the data directory with
 // its lock, and the keyring. It knows neither metadata nor drives.
 type Node struct {
-	Config config.Config
-	Dir    Layout
-	FS     osfs.FS
-	Log    *slog.Logger
-	Clock  clock.Clock
-	Meter  *billing.Meter // counts the requests to all buckets
+	Config  config.Config
+	Machine Machine
+	Dir     Layout
+	FS      osfs.FS
+	Log     *slog.Logger
+	Clock   clock.Clock
+	Meter   *billing.Meter // counts the requests to all buckets
 
 	Part           PartOpener        // for a store in a bucket
 	Cluster        ClusterOpener     // for metadata in TiKV
@@ -48,12 +50,15 @@ type Node struct {
 }
 
 // New returns the Node for a configuration. It does no I/O: call Open next.
-func New(cfg config.Config, log *slog.Logger) Node {
+func New(cfg config.Config, log *slog.Logger) Node { return NewOn(Machine{}, cfg, log) }
+
+// NewOn is New on a machine that may be simulated.
+func NewOn(m Machine, cfg config.Config, log *slog.Logger) Node {
 	meter := billing.NewMeter(cfg.Engine.URL)
-	dir := Layout{cfg.Data.Dir}
+	dir := Layout{Path: cfg.Data.Dir, fs: m.FS}
 	return Node{
-		Config: cfg, Dir: dir, FS: dir.FS(), KeyFS: dir.FS(), Log: log, Clock: clock.Real, Meter: meter,
-		Part: partsByURL(meter), Cluster: OpenCluster, damage: new(ditto.Log),
+		Config: cfg, Machine: m, Dir: dir, FS: dir.FS(), KeyFS: dir.FS(), Log: log, Clock: cmp.Or(m.Clock, clock.Real), Meter: meter,
+		Part: partsByURL(m, meter), Cluster: OpenCluster, damage: new(ditto.Log),
 	}
 }
 

@@ -194,7 +194,7 @@ func eraseIn(ctx context.Context, fs osfs.FS, l Layout, fresh []byte, aside bool
 	for _, name := range names {
 		switch path := filepath.Join(l.Path, name); {
 		case strings.HasPrefix(name, "before"), aside && (name == "groups" || filepath.Base(l.Path) == "groups"):
-			err = errors.Join(err, eraseIn(ctx, fs, Layout{path}, fresh, true))
+			err = errors.Join(err, eraseIn(ctx, fs, Layout{Path: path}, fresh, true))
 		case unusable == nil && (strings.HasPrefix(name, "keyring.") && (aside || !strings.HasSuffix(name, ".tmp")) || aside && name == "keyring"):
 			if keys, openErr := keyring.OpenWith(ctx, fs, path, keyring.Password(old, keyring.Params{})); openErr == nil {
 				err = errors.Join(err, keys.Wrap(ctx, keyring.Password(fresh, keyring.DefaultParams)), keys.Close())

@@ -27,7 +27,7 @@ var vitalNames = []string{
 
 // vitalFile describes one of vitalNames.
 func (l Layout) vitalFile(name string) ditto.File {
-	disk, path := ditto.Disk{FS: osfs.OS{}}, filepath.Join(l.Path, name)
+	disk, path := ditto.Disk{FS: l.disk()}, filepath.Join(l.Path, name)
 	f := ditto.File{Store: disk, Name: path, Valid: func([]byte) error { return nil }}
 	switch path {
 	case l.Keyring():
@@ -71,10 +71,12 @@ func (l Layout) PasswordSource() string {
 
 // FS returns the machine's file system, on which both copies of a vital file of this node appear as one file. A read gets the
 // good copy, and replacing, moving or removing the file affects both, so that no caller can leave a secret behind.
-func (l Layout) FS() osfs.FS { return vitalFS{root: Layout{absolute(l.Path)}.First().Path} }
+func (l Layout) FS() osfs.FS {
+	return vitalFS{FS: l.disk(), root: Layout{Path: absolute(l.Path)}.First().Path}
+}
 
 type vitalFS struct {
-	osfs.OS
+	osfs.FS
 	root string
 }
 
@@ -90,7 +92,7 @@ func (v vitalFS) file(path string) (ditto.File, bool) {
 			continue
 		}
 		dir, ok := strings.CutSuffix(absolute(path), "/"+name)
-		if l := (Layout{filepath.Join("/", dir)}); ok && l.First().Path == v.root {
+		if l := (Layout{Path: filepath.Join("/", dir), fs: v.FS}); ok && l.First().Path == v.root {
 			return l.vitalFile(name), true
 		}
 	}
@@ -113,17 +115,17 @@ func lockFor(path string) (unlock func()) {
 func (v vitalFS) OpenFile(path string, flag int, perm fs.FileMode) (osfs.File, error) {
 	if f, ok := v.file(path); ok && flag == os.O_RDONLY {
 		s := f.Load()
-		if path = s.Source; s.Err != nil && !osfs.Exists(v.OS, path) && osfs.Exists(v.OS, path+ditto.Suffix) {
+		if path = s.Source; s.Err != nil && !osfs.Exists(v.FS, path) && osfs.Exists(v.FS, path+ditto.Suffix) {
 			return nil, s.Err // damaged, which must not pass for absent
 		}
 	}
-	return v.OS.OpenFile(path, flag, perm)
+	return v.FS.OpenFile(path, flag, perm)
 }
 
 func (v vitalFS) Stat(path string) (fs.FileInfo, error) {
-	info, err := v.OS.Stat(path)
+	info, err := v.FS.Stat(path)
 	if _, ok := v.file(path); ok && err != nil {
-		if second, err := v.OS.Stat(path + ditto.Suffix); !osfs.Absent(err) { // it is absent only if both copies are
+		if second, err := v.FS.Stat(path + ditto.Suffix); !osfs.Absent(err) { // it is absent only if both copies are
 			return second, err
 		}
 	}
@@ -131,7 +133,7 @@ func (v vitalFS) Stat(path string) (fs.FileInfo, error) {
 }
 
 func (v vitalFS) ReadDir(dir string) ([]string, error) {
-	names, err := v.OS.ReadDir(dir)
+	names, err := v.FS.ReadDir(dir)
 	for i, name := range names {
 		if first, ok := strings.CutSuffix(name, ditto.Suffix); ok {
 			if _, ok := v.file(filepath.Join(dir, first)); ok {
@@ -143,8 +145,8 @@ func (v vitalFS) ReadDir(dir string) ([]string, error) {
 	return slices.Compact(names), err
 }
 
-func (v vitalFS) Remove(path string) error    { return v.remove(path, v.OS.Remove) }
-func (v vitalFS) RemoveAll(path string) error { return v.remove(path, v.OS.RemoveAll) }
+func (v vitalFS) Remove(path string) error    { return v.remove(path, v.FS.Remove) }
+func (v vitalFS) RemoveAll(path string) error { return v.remove(path, v.FS.RemoveAll) }
 
 func (v vitalFS) remove(path string, other func(string) error) error {
 	f, ok := v.file(path)
@@ -161,27 +163,27 @@ func (v vitalFS) Rename(from, to string) error {
 	}
 	if f, ok := v.file(from); ok { // it is set aside, for which the good copy is enough
 		defer lockFor(from)()
-		if from = f.Load().Source; !osfs.Exists(v.OS, from) {
+		if from = f.Load().Source; !osfs.Exists(v.FS, from) {
 			from += ditto.Suffix
 		}
-		if err := v.OS.Rename(from, to); err != nil {
+		if err := v.FS.Rename(from, to); err != nil {
 			return err
 		}
 		return errors.Join(v.SyncDir(filepath.Dir(to)), f.Remove())
 	}
-	return v.OS.Rename(from, to)
+	return v.FS.Rename(from, to)
 }
 
 // replace renames the file at from over the first copy of f, and then writes the second copy.
 func (v vitalFS) replace(f ditto.File, from string) error {
 	defer lockFor(f.Name)()
-	plain, err := osfs.ReadFile(v.OS, from)
+	plain, err := osfs.ReadFile(v.FS, from)
 	data := f.Encode(plain)
 	if err == nil && !bytes.Equal(data, plain) {
-		err = osfs.WriteSynced(v.OS, from, data, 0o600)
+		err = osfs.WriteSynced(v.FS, from, data, 0o600)
 	}
 	if err == nil {
-		err = osfs.Rename(v.OS, from, f.Name)
+		err = osfs.Rename(v.FS, from, f.Name)
 	}
 	if err == nil {
 		err = v.SyncDir(filepath.Dir(f.Name)) // or a power cut could leave the first copy behind the second
@@ -263,11 +265,11 @@ func passwordElsewhere(n *Node) func() ([]byte, error) {
 // has opened the keyring. Only a server calls it: a tool may be given the password just once.
 func EraseMovedPassword(n *Node) {
 	second, read := n.Dir.diskPassword()+ditto.Suffix, passwordElsewhere(n)
-	if read == nil || !osfs.Exists(osfs.OS{}, second) {
+	if read == nil || !osfs.Exists(n.Dir.disk(), second) {
 		return
 	}
 	if password, err := read(); err == nil && n.Dir.opens(password) {
-		if err := overwriteAndRemove(osfs.OS{}, second); err != nil {
+		if err := overwriteAndRemove(n.Dir.disk(), second); err != nil {
 			n.Log.Error("the password was moved out of the data directory, but its copy cannot be erased: remove it", "file", second, "err", err)
 			return
 		}

@@ -13,7 +13,7 @@ import (
 )
 
 func TestVitalFileActsAsOne(t *testing.T) {
-	root := Layout{t.TempDir()}
+	root := Layout{Path: t.TempDir()}
 	l, fs := root.Group(1), root.FS()
 	for _, end := range []func(string) error{fs.Remove, fs.RemoveAll, func(p string) error { return fs.Rename(p, root.Path+"/aside") }} {
 		if err := errors.Join(fs.MkdirAll(l.Cluster(), 0o700), osfs.ReplaceFile(fs, l.Voter(), []byte("{}"), 0o600), os.Remove(l.Voter())); err != nil {
@@ -41,7 +41,7 @@ func TestPasswordCopyGoesOnlyAfterAMove(t *testing.T) {
 		"given to the server":        {given: true, mode: OpenOrCreate},
 		"linked":                     {link: true, mode: OpenOrCreate},
 	} {
-		l, moved, cfg := Layout{t.TempDir()}, filepath.Join(t.TempDir(), "moved"), config.Default()
+		l, moved, cfg := Layout{Path: t.TempDir()}, filepath.Join(t.TempDir(), "moved"), config.Default()
 		cfg.Data.Dir, cfg.Keys.File, cfg.Keys.Wrap = l.Path, moved+".key", "password,file"
 		open := func(mode Mode) error {
 			n := New(cfg, slog.New(slog.DiscardHandler))

@@ -82,6 +82,11 @@ func (t *Table) StoredKeys(rec meta.DriveRecord) (*api.BucketKeys, error) {
 // OpenBucket opens the object store at a URL. With keys, no other credentials are looked for; with
 // nil, those are used that the provider's own tools would find.
 func OpenBucket(ctx context.Context, where string, keys *api.BucketKeys, o provider.Options) (object.Store, error) {
+	return OpenBucketOn(ctx, datadir.Machine{}, where, keys, o)
+}
+
+// OpenBucketOn is OpenBucket on a machine that may be simulated.
+func OpenBucketOn(ctx context.Context, m datadir.Machine, where string, keys *api.BucketKeys, o provider.Options) (object.Store, error) {
 	var secrets url.Secrets
 	if keys != nil {
 		if err := checkKeys(where, *keys); err != nil {
@@ -92,7 +97,7 @@ func OpenBucket(ctx context.Context, where string, keys *api.BucketKeys, o provi
 	o.LongLived = func(key string) bool { // copies of the metadata are replaced within days
 		return strings.HasPrefix(key, blob.SegmentPrefix) || strings.HasPrefix(key, blob.ShardPrefix)
 	}
-	return url.All().Open(ctx, where, secrets, o)
+	return m.OpenBucket(ctx, where, secrets, o)
 }
 
 // checkKeys refuses keys that are incomplete, or that a place has no use for.

@@ -40,6 +40,9 @@ type Options struct {
 	Shared   bool   // the metadata is in a bucket or in TiKV
 	Follower bool   // another server writes the shared metadata; drives are only read
 
+	// WrapDrive, which may be nil, wraps each opened drive below its health watcher, to inject faults. The
+	// result must implement drive.OwnerChecker if its argument does.
+	WrapDrive func(drive.Drive) drive.Drive
 	// CheckFence fails once another server has taken the shared metadata over. It is nil unless
 	// Shared is set and Follower is not.
 	CheckFence func(context.Context) error

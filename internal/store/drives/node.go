@@ -78,6 +78,9 @@ func (m *Manager) identifyOnNode(ctx context.Context, rec *meta.DriveRecord) err
 
 // placeOf is PlaceOf for drives of other nodes, too.
 func (m *Manager) placeOf(rec *meta.DriveRecord) device.Place {
+	if diskOf := m.n.Machine.DiskOf; diskOf != nil {
+		return device.Place{FS: diskOf(rec.Where), Disk: diskOf(rec.Where)}
+	}
 	if rec.Kind != KindNode {
 		return PlaceOf(rec)
 	}

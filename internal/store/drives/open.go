@@ -212,7 +212,7 @@ func (m *Manager) pacedBucket(ctx context.Context, rec *meta.DriveRecord, line *
 	if err != nil {
 		return nil, err
 	}
-	return OpenBucket(ctx, rec.Where, keys, o)
+	return OpenBucketOn(ctx, m.n.Machine, rec.Where, keys, o)
 }
 
 // ratesOf returns the limits of a drive's bandwidth. A schedule that this release cannot read is left out.
@@ -376,7 +376,11 @@ func (m *Manager) open(ctx context.Context, rec meta.DriveRecord) (openDrive, er
 	if paced {
 		watching.ReadWaits, watching.WriteWaits = line.Read.Waits, line.Write.Waits
 	}
-	o := openDrive{watch: watch.New(guardBackups(base), watching), line: line}
+	wrapped := base
+	if m.o.WrapDrive != nil {
+		wrapped = m.o.WrapDrive(base)
+	}
+	o := openDrive{watch: watch.New(guardBackups(wrapped), watching), line: line}
 	if a, ok := base.(drive.CrashTracker); ok {
 		if _, risk := a.UncleanSince(); risk {
 			o.unclean = a
@@ -467,7 +471,7 @@ func openPlaceOnce(ctx context.Context, m *Manager, rec meta.DriveRecord, takeOv
 	if rec.Kind != KindBucket {
 		d, err := dir.Open(dir.Options{
 			FS: m.n.FS, Path: rec.Where, Expect: rec.ID, Owner: owner, TakeOver: takeOver, Claiming: claiming, ReadOnly: readOnly,
-			Name: rec.Name, Tier: rec.Tier, Domain: rec.Domain, Disk: PlaceOf(&rec).Disk, Reserve: rec.Reserve, Quota: rec.Quota,
+			Name: rec.Name, Tier: rec.Tier, Domain: rec.Domain, Disk: m.placeOf(&rec).Disk, Reserve: rec.Reserve, Quota: rec.Quota,
 			Spindown: rec.Spindown, Clock: m.n.Clock,
 			Buffer: int(m.n.Config.NodeBuffer(dir.DefaultBuffer, dir.LeastBuffer)),
 		})
@@ -482,7 +486,7 @@ func openPlaceOnce(ctx context.Context, m *Manager, rec meta.DriveRecord, takeOv
 	}
 	d, err := bucket.Open(ctx, bucket.Options{
 		Store: store, Expect: rec.ID, Owner: owner, TakeOver: takeOver, Claiming: claiming, ReadOnly: readOnly,
-		Name: rec.Name, Tier: rec.Tier, Domain: rec.Domain, Disk: PlaceOf(&rec).Disk, Quota: rec.Quota, Clock: m.n.Clock, SoleServer: m.Table.Guard.soleServer,
+		Name: rec.Name, Tier: rec.Tier, Domain: rec.Domain, Disk: m.placeOf(&rec).Disk, Quota: rec.Quota, Clock: m.n.Clock, SoleServer: m.Table.Guard.soleServer,
 		UsedByOthers: func() int64 { return m.Table.Sharing.BytesOfOthers(rec.ID) },
 	})
 	if err != nil {

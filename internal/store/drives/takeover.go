@@ -48,7 +48,7 @@ func InUse(ctx context.Context, n *datadir.Node, where string, keys *api.BucketK
 			return rollback.Self("").Answered(ctx, n.Clock, d, m, dirPoll)
 		})
 	}
-	store, err := OpenBucket(ctx, where, keys, provider.Options{})
+	store, err := OpenBucketOn(ctx, n.Machine, where, keys, provider.Options{})
 	if err != nil {
 		return false, err
 	}
