@@ -161,8 +161,8 @@ func (pi *partIO) CopyPart(ctx context.Context, seg *fsapi.Segment, c *fsapi.Pla
 	return joinPartErrors(writers)
 }
 
-// replacePart is like CopyPart, but overwrites a bad part. The old blob is deleted just before the new one is committed,
-// so it is no source: a crash between the two must lose nothing.
+// replacePart is like CopyPart, but replaces a bad part from the other parts. The old blob, most of whose frames may be
+// intact, stays until the new one is durable.
 func (pi *partIO) replacePart(ctx context.Context, seg fsapi.Segment, copyIndex, n int, on drive.Drive) error {
 	seg.Copies = fsapi.CloneCopies(seg.Copies)
 	c := &seg.Copies[copyIndex]
@@ -227,7 +227,7 @@ func PartSize(size int64, c *fsapi.Placement, n int) int64 {
 // writeParts writes slots of a copy to drives. Shards are rebuilt from the copy's other shards if enough exist;
 // anything else is written from an in-memory image whose frames have all been verified (verified reads, D8). The result
 // has each part's outcome; an error means that no source was usable. The work is delegated to a node if possible,
-// except for replacements: no grant allows a deletion.
+// except for replacements: no grant allows them.
 func (pi *partIO) writeParts(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, slots []int, drives []drive.Drive, replace bool) (writers []*partWriter, err error) {
 	a := &copyAttempt{pi: pi, seg: seg, targets: drives}
 	defer func() { a.end(ctx, writers, err) }()
@@ -308,14 +308,16 @@ func (pi *partIO) adoptExistingParts(ctx context.Context, seg *fsapi.Segment, c 
 	}
 }
 
-// newPartWriter creates a blob on a drive. With replace, committing it first deletes the existing blob.
+// newPartWriter creates a blob on a drive. With replace, its commit atomically takes the place of the existing blob.
 func (pi *partIO) newPartWriter(ctx context.Context, d drive.Drive, name string, size int64, replace bool) *partWriter {
 	r := &partWriter{d: d}
-	if r.w, r.err = d.Create(ctx, name, size); r.err != nil {
-		r.w = nil
-	}
 	if replace {
-		r.replacedBlob = name
+		r.w, r.err = drive.Rewrite(ctx, d, name, size)
+	} else {
+		r.w, r.err = d.Create(ctx, name, size)
+	}
+	if r.err != nil {
+		r.w = nil
 	}
 	return r
 }

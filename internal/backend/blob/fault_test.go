@@ -145,6 +145,27 @@ func TestRepairTouchesNothingWithoutAGoodReplica(t *testing.T) {
 	}
 }
 
+// A damaged replica may have the only intact copy of its other frames by the time of the next attempt.
+func TestFailedRepairKeepsTheDamagedReplica(t *testing.T) {
+	r := newRig(t, fsapi.CipherAES256GCM, 2, nil)
+	id := r.store(t, class(2, "auto", cdc), blob.Segment, bytesOf(1, 200_000, "random")).Segments[0].ID
+	d, name := r.drives[0], blob.SegmentName(id)
+	d.Damage(name, func(b []byte) []byte { b[200] ^= 1; return b })
+	damaged := d.Bytes(name)
+	d.Fail = func(op, _ string) error {
+		if op == "Commit" {
+			return fsapi.Errorf(fsapi.IO, "the commit fails")
+		}
+		return nil
+	}
+	if err := r.Repair(t.Context(), id, 1); !errors.Is(err, fsapi.IO) {
+		t.Errorf("Repair: %v", err)
+	}
+	if !bytes.Equal(d.Bytes(name), damaged) {
+		t.Error("the damaged replica is gone")
+	}
+}
+
 // A drive that fails at any call while a segment is written is left for
 // another, once; nothing of the failed attempt stays.
 func TestWriteFailsOver(t *testing.T) {

@@ -98,10 +98,25 @@ func (s *Store) notifyBadPart(b BadPart) {
 	}
 }
 
+// SegmentLock keeps the parts of a segment from being deleted until unlock is called. Several callers may hold it.
+type SegmentLock func(ctx context.Context, id fsapi.SegmentID) (unlock func(), err error)
+
+// SetRepairLock makes Repair hold a lock. Upkeep, which moves and deletes parts, calls it before it does either.
+func (s *Store) SetRepairLock(lock SegmentLock) { s.repairLock.Store(&lock) }
+
 // Repair rewrites the damaged or missing parts of a segment on one drive from verified sources, and leaves intact parts
 // alone. If the other parts are damaged too, it changes nothing and returns ErrNoIntactCopy. If the drive does not respond,
 // it returns that error: an unreachable part is not assumed to be bad.
 func (s *Store) Repair(ctx context.Context, id fsapi.SegmentID, on fsapi.DriveID) error {
+	// Lock before reading the record. Otherwise the part could be deleted, and its name be given to a shard of another
+	// layout, which this repair would then overwrite.
+	if lock := s.repairLock.Load(); lock != nil {
+		unlock, err := (*lock)(ctx, id)
+		if err != nil {
+			return err
+		}
+		defer unlock()
+	}
 	seg, err := s.o.Index.Segment(ctx, id)
 	if err != nil {
 		return err

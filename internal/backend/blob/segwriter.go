@@ -49,9 +49,7 @@ type partWriter struct {
 	w      drive.Writer // nil if Create failed
 	blocks chan *writeBlock
 	commit bool // set before blocks is closed
-	// replacedBlob names a bad blob to delete just before the commit.
-	replacedBlob string
-	err          error
+	err    error
 }
 
 // beginSegment chooses drives and starts a segment.
@@ -139,13 +137,6 @@ func (w *partWriter) finish(ctx context.Context, commit bool) {
 	switch {
 	case w.w == nil:
 	case w.err == nil && commit:
-		if w.replacedBlob != "" {
-			if err := w.d.Delete(ctx, w.replacedBlob); err != nil && !errors.Is(err, fsapi.NotExist) {
-				w.err = err
-				w.w.Abort()
-				return
-			}
-		}
 		w.err = w.w.Commit(ctx)
 	default:
 		w.w.Abort()

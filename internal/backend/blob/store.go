@@ -131,6 +131,7 @@ type Store struct {
 	stats     counters
 	uses      accessSampler
 
+	repairLock   atomic.Pointer[SegmentLock] // nil without upkeep
 	reportChecks activeParts
 	inbound      inboundCounter
 	versions     keyVersionUsage

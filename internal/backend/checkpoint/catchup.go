@@ -196,7 +196,7 @@ func (j *catchUpPass) storeBase(ctx context.Context, base blobID) error {
 	p.suspect, p.copyingBase = base, true
 	defer func() { p.copyingBase = false }()
 	s.publish()
-	if upload := p.upload; upload != nil { // it was cancelled, but may still delete or commit the blob
+	if upload := p.upload; upload != nil { // it was cancelled, but may still commit the blob
 		_ = j.unlocked(func() error { <-upload; return nil })
 	}
 	continueLog := func() error {
@@ -267,7 +267,7 @@ func (j *catchUpPass) fetch(ctx context.Context, o blobID, pause func() error) e
 func copyFromAny(ctx context.Context, sources []drive.Drive, to drive.Drive, o blobID, key []byte, pause func() error) error {
 	missing := errLost
 	for _, from := range sources {
-		readErr, err := copyBlob(ctx, from, to, o, key, pause)
+		readErr, err := copyBlob(ctx, from, to, o, key, pause, false)
 		if readErr == nil {
 			return err
 		}
@@ -279,13 +279,13 @@ func copyFromAny(ctx context.Context, sources []drive.Drive, to drive.Drive, o b
 }
 
 // copyBlob copies a blob, and verifies it on the way, so that the source is read once. readErr is an error of the
-// source. A checkpoint is read back, since it replaces all that the drive had before.
-func copyBlob(ctx context.Context, from, to drive.Drive, o blobID, key []byte, pause func() error) (readErr, err error) {
+// source. A checkpoint is read back, since it replaces all that the drive had before. rewrite is as for createBlob.
+func copyBlob(ctx context.Context, from, to drive.Drive, o blobID, key []byte, pause func() error, rewrite bool) (readErr, err error) {
 	r, readErr := openBlob(ctx, from, o, key)
 	if readErr != nil {
 		return readErr, nil
 	}
-	w, err := to.Create(ctx, o.name(), r.size)
+	w, err := createBlob(ctx, to, o, r.size, rewrite)
 	if err != nil {
 		return nil, err
 	}
@@ -305,14 +305,20 @@ func copyBlob(ctx context.Context, from, to drive.Drive, o blobID, key []byte, p
 		return readErr, nil
 	}
 	err = w.Commit(ctx)
-	if errors.Is(err, fsapi.Exist) || err == nil && o.kind == kindCheckpoint { // an abandoned upload may have ended since
-		if r, err = openBlob(ctx, to, o, key); err == nil {
-			r.onRead = func([]byte) error { return pause() }
-			err = r.forEachBatch(ctx, func(kv.Batch) error { return nil })
-		}
-		if errors.Is(err, fsapi.Corrupt) {
-			_ = to.Delete(ctx, o.name()) // otherwise the next attempt finds it again
-		}
+	existed := errors.Is(err, fsapi.Exist) && !rewrite // an abandoned upload may have ended since
+	if !existed && (err != nil || o.kind != kindCheckpoint) {
+		return nil, err
+	}
+	if r, err = openBlob(ctx, to, o, key); err == nil {
+		r.onRead = func([]byte) error { return pause() }
+		err = r.forEachBatch(ctx, func(kv.Batch) error { return nil })
+	}
+	switch {
+	case !errors.Is(err, fsapi.Corrupt):
+	case existed:
+		return copyBlob(ctx, from, to, o, key, pause, true)
+	default: // this call wrote it, and after a restart it would count as a copy
+		_ = to.Delete(ctx, o.name())
 	}
 	return nil, err
 }

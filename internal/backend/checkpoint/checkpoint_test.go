@@ -272,7 +272,7 @@ func (w *world) copied(d *fakeDrive, epoch uint64, from, to kv.Seq) {
 	c.resumed, c.epoch, c.lastBuffered, c.gapEnd = true, epoch, from, from
 	must(w.t, c.readTailTo(w.t.Context(), to))
 	o := blobID{kindGroup, c.epoch, from + 1, to}
-	must(w.t, createBlob(w.t.Context(), d, o, c.sealGroup(o, c.pending)))
+	must(w.t, putBlob(w.t.Context(), d, o, c.sealGroup(o, c.pending), false))
 }
 
 // A copy of the store had a drive, and wrote batches of the same numbers there, in the

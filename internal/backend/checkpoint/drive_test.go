@@ -100,8 +100,8 @@ func (d *fakeDrive) get(name string) ([]byte, error) {
 
 func (d *fakeDrive) Info() drive.Info { return d.info }
 
-func (d *fakeDrive) Create(_ context.Context, name string, _ int64) (drive.Writer, error) {
-	return &fakeWriter{d: d, name: name}, d.call("create", name)
+func (d *fakeDrive) Create(ctx context.Context, name string, _ int64) (drive.Writer, error) {
+	return &fakeWriter{d: d, name: name, rewrite: drive.IsRewrite(ctx, name)}, d.call("create", name)
 }
 
 func (d *fakeDrive) ReadAt(_ context.Context, name string, off int64, p []byte) (int, error) {
@@ -173,9 +173,10 @@ func (d *fakeDrive) Replace(_ context.Context, name string, data []byte) error {
 func (d *fakeDrive) Close() error { return nil }
 
 type fakeWriter struct {
-	d    *fakeDrive
-	name string
-	buf  []byte
+	rewrite bool
+	d       *fakeDrive
+	name    string
+	buf     []byte
 }
 
 func (w *fakeWriter) Write(p []byte) (int, error) {
@@ -191,7 +192,7 @@ func (w *fakeWriter) Commit(context.Context) error {
 		return err
 	}
 	w.d.mu.Lock()
-	if _, ok := w.d.blobs[w.name]; ok {
+	if _, ok := w.d.blobs[w.name]; ok && !w.rewrite {
 		w.d.mu.Unlock()
 		return fsapi.Errorf(fsapi.Exist, "drive %s: %s is there", w.d.info.Name, w.name)
 	}

@@ -54,13 +54,14 @@ func (s *Shipper) newFanoutWriter(ctx context.Context, m *writtenCheckpoint) *fa
 
 func (up *driveUpload) run(ctx context.Context, d drive.Drive, o blobID, stamp clock.Stamp, key []byte) error {
 	// If nothing was committed since the last checkpoint, that has the same name, and may be all that the drive has.
-	switch kept, err := keepOrDelete(ctx, d, o, stamp, key); {
-	case err != nil:
+	state, err := examineBlob(ctx, d, o, stamp, key)
+	if err != nil {
 		return err
-	case kept:
+	}
+	if state == blobIntact {
 		return up.consume(ctx, d, io.Discard)
 	}
-	w, err := d.Create(ctx, o.name(), 0)
+	w, err := createBlob(ctx, d, o, 0, state == blobUnusable)
 	if err != nil {
 		return err
 	}

@@ -121,36 +121,54 @@ func newHeader(id blobID, stamp clock.Stamp) header {
 
 // putGroup writes a group to a drive. It accepts an intact blob from an earlier attempt.
 func putGroup(ctx context.Context, d drive.Drive, id blobID, stamp clock.Stamp, blob, key []byte) error {
-	err := createBlob(ctx, d, id, blob)
+	err := putBlob(ctx, d, id, blob, false)
 	if !errors.Is(err, fsapi.Exist) {
 		return err
 	}
-	if kept, err := keepOrDelete(ctx, d, id, stamp, key); kept || err != nil {
+	state, err := examineBlob(ctx, d, id, stamp, key)
+	if err != nil || state == blobIntact {
 		return err
 	}
-	return createBlob(ctx, d, id, blob)
+	return putBlob(ctx, d, id, blob, state == blobUnusable)
 }
 
-// keepOrDelete reports whether a drive has a blob that verifies and has this stamp, and deletes any other of its name. The
-// name determines the content, unless a clone of the store wrote it. A blob that cannot be read now stays.
-func keepOrDelete(ctx context.Context, d drive.Drive, id blobID, stamp clock.Stamp, key []byte) (kept bool, err error) {
+// blobState is what a drive has under the name of a blob.
+type blobState int
+
+const (
+	blobMissing blobState = iota
+	blobIntact
+	blobUnusable // it is damaged, or a clone of the store wrote it
+)
+
+// examineBlob reads a blob, whose last batch should have this stamp. It fails if the blob cannot be read now.
+func examineBlob(ctx context.Context, d drive.Drive, id blobID, stamp clock.Stamp, key []byte) (blobState, error) {
 	r, err := openBlob(ctx, d, id, key)
-	if err == nil && r.stamp == stamp {
-		if err = r.forEachBatch(ctx, func(kv.Batch) error { return nil }); err == nil {
-			return true, nil
-		}
+	if err == nil && r.stamp != stamp {
+		return blobUnusable, nil
+	}
+	if err == nil {
+		err = r.forEachBatch(ctx, func(kv.Batch) error { return nil })
 	}
 	switch {
 	case errors.Is(err, fsapi.NotExist):
-		return false, nil
-	case err == nil || errors.Is(err, fsapi.Corrupt):
-		err = drive.DeleteMany(ctx, d, []string{id.name()})
+		return blobMissing, nil
+	case errors.Is(err, fsapi.Corrupt):
+		return blobUnusable, nil
 	}
-	return false, err
+	return blobIntact, err
 }
 
-func createBlob(ctx context.Context, d drive.Drive, id blobID, blob []byte) error {
-	w, err := d.Create(ctx, id.name(), int64(len(blob)))
+// createBlob starts a blob. With rewrite, its commit atomically replaces an unusable one.
+func createBlob(ctx context.Context, d drive.Drive, id blobID, size int64, rewrite bool) (drive.Writer, error) {
+	if rewrite {
+		return drive.Rewrite(ctx, d, id.name(), size)
+	}
+	return d.Create(ctx, id.name(), size)
+}
+
+func putBlob(ctx context.Context, d drive.Drive, id blobID, blob []byte, rewrite bool) error {
+	w, err := createBlob(ctx, d, id, int64(len(blob)), rewrite)
 	if err != nil {
 		return err
 	}

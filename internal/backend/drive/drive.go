@@ -17,8 +17,8 @@ import (
 // dot, at most 200 bytes (CheckName). No name may be a directory of another, as "a" is of "a/b"; the resulting error is
 // unspecified. Safe for concurrent use. Implementations pass drivetest.
 //
-// Methods return fsapi.NotExist for a missing blob; fsapi.Exist from Commit if the name is taken (D3: nothing is
-// overwritten); fsapi.NoDevice if the drive is missing, replaced or known to be unreachable; fsapi.NoSpace,
+// Methods return fsapi.NotExist for a missing blob; fsapi.Exist from Commit if the name is taken (D3: only Rewrite
+// overwrites); fsapi.NoDevice if the drive is missing, replaced or known to be unreachable; fsapi.NoSpace,
 // fsapi.Fenced, fsapi.Closed or fsapi.TimedOut; and fsapi.IO for other failures. Buckets also return fsapi.Access,
 // fsapi.Unauthorized and fsapi.Archived. Errors name the drive and the blob.
 type Drive interface {
@@ -39,7 +39,7 @@ type Drive interface {
 	// Capacity measures the drive's size and free space.
 	Capacity(ctx context.Context) (Capacity, error)
 	// Replace atomically and durably creates or overwrites a blob of at most 1 MiB: identity, keyring copies, pointers.
-	// It is the only exception to D3, and is not for segments.
+	// It is the only way to change what a name stands for (D3), and is not for segments.
 	Replace(ctx context.Context, name string, data []byte) error
 	// Close releases the drive. Writers not committed are aborted.
 	Close() error
@@ -80,7 +80,7 @@ type CacheEvicter interface {
 type Writer interface {
 	io.Writer
 	// Commit makes the blob's bytes and name durable, then visible. After an
-	// error nothing is visible and the writer is done.
+	// error nothing is visible (but see Rewrite) and the writer is done.
 	Commit(ctx context.Context) error
 	// Abort discards the blob. After Commit it does nothing.
 	Abort()

@@ -237,11 +237,11 @@ func (d *Drive) Replace(_ context.Context, name string, data []byte) error {
 func (d *Drive) Close() error { return nil }
 
 // Create implements drive.Drive.
-func (d *Drive) Create(_ context.Context, name string, _ int64) (drive.Writer, error) {
+func (d *Drive) Create(ctx context.Context, name string, _ int64) (drive.Writer, error) {
 	if err := d.fail("Create", name); err != nil {
 		return nil, err
 	}
-	w := &writer{d: d, name: name}
+	w := &writer{d: d, name: name, rewrite: drive.IsRewrite(ctx, name)}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if n := len(d.spare); n > 0 {
@@ -251,10 +251,11 @@ func (d *Drive) Create(_ context.Context, name string, _ int64) (drive.Writer, e
 }
 
 type writer struct {
-	d    *Drive
-	name string
-	data []byte
-	done bool
+	d       *Drive
+	name    string
+	data    []byte
+	done    bool
+	rewrite bool
 }
 
 func (w *writer) Write(p []byte) (int, error) {
@@ -275,7 +276,7 @@ func (w *writer) Commit(context.Context) error {
 	}
 	w.d.mu.Lock()
 	defer w.d.mu.Unlock()
-	if _, ok := w.d.blobs[w.name]; ok {
+	if _, ok := w.d.blobs[w.name]; ok && !w.rewrite {
 		return fsapi.Errorf(fsapi.Exist, "%s: blob %s exists", w.d.info.Name, w.name)
 	}
 	w.d.blobs[w.name] = storedBlob{w.data, w.d.now()}

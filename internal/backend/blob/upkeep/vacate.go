@@ -43,10 +43,10 @@ func (cp *compactor) Vacate(ctx context.Context, id fsapi.SegmentID) (bool, erro
 	return err == nil, err
 }
 
-// vacateIfDamaged takes the result of copying or repairing a segment, and vacates the segment if no copy was intact. It
-// returns nil if that has saved everything.
+// vacateIfDamaged takes the result of copying or repairing a segment, and vacates the segment if no copy was intact, or
+// if the damaged one cannot be replaced. It returns nil if that has saved everything.
 func (cp *compactor) vacateIfDamaged(ctx context.Context, id fsapi.SegmentID, copyErr error) error {
-	if !errors.Is(copyErr, blob.ErrNoIntactCopy) {
+	if !errors.Is(copyErr, blob.ErrNoIntactCopy) && !errors.Is(copyErr, drive.ErrCannotRewrite) {
 		return copyErr
 	}
 	switch emptied, err := cp.Vacate(ctx, id); {

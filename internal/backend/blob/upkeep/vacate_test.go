@@ -31,12 +31,12 @@ var spoilers = map[string]func(r *rig, d *blobtest.Drive, at int64){
 		d.Damage(d.Names()[0], func(b []byte) []byte { b[at] ^= 1; return b })
 	},
 	"sector": func(r *rig, d *blobtest.Drive, at int64) {
-		name, deleted := d.Names()[0], new(atomic.Bool)
+		name, replaced := d.Names()[0], new(atomic.Bool)
 		r.inject(d, func(c fault.Call) (o fault.Outcome) {
 			switch {
-			case c.Name != name || deleted.Load():
-			case c.Op == fault.Delete:
-				deleted.Store(true)
+			case c.Name != name || replaced.Load():
+			case c.Op == fault.Commit:
+				replaced.Store(true)
 			case c.Op == fault.Read && c.Off <= at && at < c.Off+int64(c.Len):
 				o.Err = syscall.EIO
 			}

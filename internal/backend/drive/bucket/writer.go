@@ -11,10 +11,11 @@ import (
 
 // writer writes one blob.
 type writer struct {
-	d    *Drive
-	name string
-	out  object.Writer
-	size int64
+	d       *Drive
+	name    string
+	out     object.Writer
+	size    int64
+	rewrite bool // see drive.Rewrite
 }
 
 // exclusive reports whether the object store prevents every commit from overwriting a blob.
@@ -32,14 +33,15 @@ func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writ
 		return nil, d.fail(err, "create", name)
 	}
 	var cond object.Condition
-	if d.has.IfAbsent && !d.has.PartsRefused { // worthwhile even if only Put enforces it, which writes most blobs
+	rewrite := drive.IsRewrite(ctx, name)
+	if !rewrite && d.has.IfAbsent && !d.has.PartsRefused { // worthwhile even if only Put enforces it, which writes most blobs
 		cond = object.IfAbsent()
 	}
 	out, err := d.store.Create(ctx, name, size, cond)
 	if err != nil {
 		return nil, d.fail(d.noteUpload(err, size), "create", name)
 	}
-	return &writer{d: d, name: name, out: out}, nil
+	return &writer{d: d, name: name, out: out, rewrite: rewrite}, nil
 }
 
 // checkSpace returns fsapi.NoSpace if size more bytes would exceed the quota. Without a quota it does not
@@ -97,6 +99,9 @@ func (w *writer) Commit(ctx context.Context) error {
 	if err := d.checkOpen(ctx, "commit", w.name); err != nil {
 		return err
 	}
+	if w.rewrite {
+		return w.commitOver(ctx)
+	}
 	if err := d.verifyOwner(ctx, ownerCheckInterval, "commit", w.name); err != nil {
 		return err
 	}
@@ -115,6 +120,26 @@ func (w *writer) Commit(ctx context.Context) error {
 		return w.fail(err, "commit")
 	}
 	d.usage.Add(w.name, w.size)
+	return nil
+}
+
+// commitOver completes an unconditional upload, which replaces any object of that name in one step.
+func (w *writer) commitOver(ctx context.Context) error {
+	d := w.d
+	if err := d.mayDelete(ctx, "commit", w.name); err != nil {
+		return err
+	}
+	old, err := d.store.Stat(ctx, w.name)
+	if err != nil && !fsapi.IsDamage(err) { // a damaged object may have no size
+		return d.fail(err, "commit", w.name)
+	}
+	if err := d.usage.invalidateSaved(ctx); err != nil {
+		return d.fail(err, "commit", w.name)
+	}
+	if _, err := w.out.Commit(ctx); err != nil {
+		return w.fail(err, "commit")
+	}
+	d.usage.Add(w.name, w.size-old.Size)
 	return nil
 }
 

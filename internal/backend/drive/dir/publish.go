@@ -50,6 +50,22 @@ func (d *Drive) publish(ctx context.Context, temp, name string) error {
 	return nil
 }
 
+// publishOver is publish for drive.Rewrite: temp, of size bytes, takes the place of any blob of that name.
+func (d *Drive) publishOver(ctx context.Context, temp, name string, size int64) error {
+	c, err := d.beginCommit(ctx, name)
+	if err != nil {
+		return d.wrapError(err, "commit", name)
+	}
+	defer d.endCommit(name, c)
+	if err := d.verifyOwner(ctx, 0, "commit", name); err != nil {
+		return err
+	}
+	if err := d.renameOver(temp, name, size); err != nil {
+		return d.wrapError(missingDirAsIO(err), "commit", name)
+	}
+	return nil
+}
+
 // retract removes a name that could not be made durable. If that fails too, it hides the name until the next
 // Open.
 func (d *Drive) retract(name string) {
@@ -176,10 +192,7 @@ func (d *Drive) Replace(ctx context.Context, name string, data []byte) error {
 }
 
 func (d *Drive) replace(ctx context.Context, name string, data []byte) error {
-	temp, size := d.tempName(), int64(len(data))
-	if old, err := d.fs.Stat(d.file(name)); err == nil {
-		size -= old.Size()
-	}
+	temp := d.tempName()
 	err := osfs.WriteSynced(d.fs, temp, data, 0o600)
 	if err == nil {
 		// Check again now that temp exists. If another disk image is mounted here after this, it lacks temp and the
@@ -187,14 +200,24 @@ func (d *Drive) replace(ctx context.Context, name string, data []byte) error {
 		err = d.ownership.Verify(ctx, 0)
 	}
 	if err == nil {
-		err = d.ensureDurableDir(path.Dir(name))
-	}
-	if err == nil {
-		d.handles.invalidate(name) // SMB cannot replace an open file
-		err = osfs.Rename(d.fs, temp, d.file(name))
+		err = d.renameOver(temp, name, int64(len(data)))
 	}
 	if err != nil {
 		_ = d.fs.Remove(temp) // if this fails, the next Open removes it
+	}
+	return err
+}
+
+// renameOver durably renames a synced temporary file of size bytes to name, whether or not that is taken.
+func (d *Drive) renameOver(temp, name string, size int64) error {
+	if err := d.ensureDurableDir(path.Dir(name)); err != nil {
+		return err
+	}
+	if old, err := d.fs.Stat(d.file(name)); err == nil {
+		size -= old.Size()
+	}
+	d.handles.invalidate(name) // SMB cannot replace an open file
+	if err := osfs.Rename(d.fs, temp, d.file(name)); err != nil {
 		return err
 	}
 	d.handles.invalidate(name) // a reader may have cached the old file meanwhile

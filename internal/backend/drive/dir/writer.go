@@ -22,10 +22,11 @@ const splitMin = 64 << 10
 // directly from the caller's memory. Other data is double-buffered. The first write error is sticky and fails
 // the commit.
 type writer struct {
-	d      *Drive
-	name   string // of the blob
-	temp   string
-	direct bool
+	d       *Drive
+	name    string // of the blob
+	temp    string
+	direct  bool
+	rewrite bool // see drive.Rewrite
 
 	mu     sync.Mutex // contended only by Drive.Close
 	file   osfs.File  // nil after Commit or Abort
@@ -60,7 +61,7 @@ func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writ
 	if err := d.markDirty(); err != nil {
 		return nil, d.wrapError(missingDirAsIO(err), "create", name)
 	}
-	w := &writer{d: d, name: name, temp: d.tempName(), direct: d.direct && (size == 0 || size >= directMin)}
+	w := &writer{d: d, name: name, temp: d.tempName(), direct: d.direct && (size == 0 || size >= directMin), rewrite: drive.IsRewrite(ctx, name)}
 	if err := w.open(size); err != nil {
 		return nil, d.wrapError(missingDirAsIO(err), "create", name)
 	}
@@ -276,6 +277,10 @@ func (w *writer) Commit(ctx context.Context) error {
 	if err := w.finish(); err != nil {
 		w.cleanUp()
 		return w.d.wrapError(missingDirAsIO(err), "write", w.name)
+	}
+	if w.rewrite {
+		defer w.cleanUp()
+		return w.d.publishOver(ctx, w.temp, w.name, w.off+int64(w.n))
 	}
 	err := w.d.verifyOwner(ctx, commitOwnerAge, "commit", w.name)
 	if err == nil {

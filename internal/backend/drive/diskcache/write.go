@@ -51,7 +51,7 @@ func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writ
 	if err != nil {
 		return nil, err
 	}
-	return &writer{Writer: w, d: d, name: name, keep: d.o.WriteThrough && d.cacheable(name)}, nil
+	return &writer{Writer: w, d: d, name: name, keep: d.o.WriteThrough && d.cacheable(name), rewrite: drive.IsRewrite(ctx, name)}, nil
 }
 
 // writer writes a blob to the drive and, while keep is set, to the cache. The pages enter the index only after
@@ -64,6 +64,8 @@ type writer struct {
 	next  uint32 // number of the page being filled
 	part  []byte // its data so far
 	pages []*page
+
+	rewrite bool // see drive.Rewrite
 }
 
 // Write implements io.Writer.
@@ -131,6 +133,9 @@ func (w *writer) Commit(ctx context.Context) error {
 	err := w.Writer.Commit(ctx)
 	if err != nil {
 		w.drop()
+		if w.rewrite { // it may have taken effect all the same
+			w.d.Forget(w.name)
+		}
 		return err
 	}
 	w.d.release(w.pages)

@@ -48,7 +48,7 @@ func Run(t *testing.T, open func(t *testing.T) drive.Drive, caps Capabilities) {
 		{"delete", testDelete}, {"delete many", testDeleteMany}, {"delete while reading", testDeleteWhileReading},
 		{"replace", testReplace}, {"replace is atomic", testReplaceAtomic}, {"context", testContext},
 		{"capacity", testCapacity}, {"concurrent", testConcurrent}, {"history", testHistory}, {"close", testClose},
-		{"reopen", testReopen},
+		{"reopen", testReopen}, {"rewrite", testRewrite}, {"rewrite leaves no gap", testRewriteLeavesNoGap},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {

@@ -28,6 +28,13 @@ func TakenOver(t *testing.T, code fsapi.Code, open func() drive.Drive, takeOver,
 		"delete":      func(d drive.Drive) error { return d.Delete(ctx, "a") },
 		"delete many": func(d drive.Drive) error { return drive.DeleteMany(ctx, d, []string{"a", "b"}) },
 		"replace":     func(d drive.Drive) error { return d.Replace(ctx, "p", []byte("new")) },
+		"rewrite": func(d drive.Drive) error {
+			w, err := drive.Rewrite(ctx, d, "a", 0)
+			if err != nil {
+				return err
+			}
+			return w.Commit(ctx)
+		},
 	} {
 		d := open()
 		takeOver()

@@ -14,7 +14,7 @@ import (
 // the call. It must be safe for concurrent use.
 type Fence func(ctx context.Context) error
 
-// New wraps d so that each deletion first calls fence, and fails if fence does. After a takeover, a blob that
+// New wraps d so that each deletion or rewrite first calls fence, and fails if fence does. After a takeover, a blob that
 // this process's metadata does not reference may belong to the successor.
 //
 // A takeover between the check and the deletion does not endanger the successor's new blobs: the caller listed
@@ -38,6 +38,30 @@ func (d fencedDrive) Unwrap() drive.Drive { return d.Drive }
 // Stream implements drive.Streamer.
 func (d fencedDrive) Stream(ctx context.Context, name string, off, n int64) (drive.Stream, error) {
 	return drive.OpenStream(ctx, d.Drive, name, off, n)
+}
+
+// Create implements drive.Drive.
+func (d fencedDrive) Create(ctx context.Context, name string, size int64) (drive.Writer, error) {
+	w, err := d.Drive.Create(ctx, name, size)
+	if err != nil || !drive.IsRewrite(ctx, name) {
+		return w, err
+	}
+	return fencedWriter{w, d.fence}, nil
+}
+
+// fencedWriter is a rewrite. The successor may have given its name to a shard of another layout.
+type fencedWriter struct {
+	drive.Writer
+	fence Fence
+}
+
+// Commit implements drive.Writer.
+func (w fencedWriter) Commit(ctx context.Context) error {
+	if err := w.fence(ctx); err != nil {
+		w.Abort()
+		return err
+	}
+	return w.Writer.Commit(ctx)
 }
 
 // Delete implements drive.Drive.

@@ -37,6 +37,13 @@ func TestFencedDeletesNothing(t *testing.T) {
 	if err := drive.DeleteMany(ctx, d, []string{"a", "b"}); !errors.Is(err, fsapi.Fenced) {
 		t.Errorf("DeleteMany: %v, want Fenced", err)
 	}
+	w, err := drive.Rewrite(ctx, d, "a", 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := w.Commit(ctx); !errors.Is(err, fsapi.Fenced) {
+		t.Errorf("Rewrite: %v, want Fenced", err)
+	}
 	for _, name := range []string{"a", "b"} {
 		if _, err := d.Stat(ctx, name); err != nil {
 			t.Errorf("%s: %v", name, err)

@@ -228,10 +228,11 @@ func (d *Drive) Reopen() {
 
 // writer buffers a blob until Commit.
 type writer struct {
-	d    *Drive
-	name string
-	data []byte
-	done bool
+	d       *Drive
+	name    string
+	data    []byte
+	done    bool
+	rewrite bool // see drive.Rewrite
 }
 
 // Create implements drive.Drive.
@@ -244,7 +245,7 @@ func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writ
 	if size > d.opts.Capacity-d.used {
 		return nil, d.errorf(fsapi.NoSpace, "create", name, "the drive is full")
 	}
-	return &writer{d: d, name: name, data: make([]byte, 0, max(size, 0))}, nil
+	return &writer{d: d, name: name, data: make([]byte, 0, max(size, 0)), rewrite: drive.IsRewrite(ctx, name)}, nil
 }
 
 // Write implements drive.Writer.
@@ -270,7 +271,8 @@ func (w *writer) Commit(ctx context.Context) error {
 		return w.d.errorf(fsapi.Closed, "commit", w.name, "the writer is done")
 	}
 	err := w.d.check(ctx, "commit", w.name)
-	if _, ok := w.d.blobs[w.name]; ok && err == nil {
+	old, taken := w.d.blobs[w.name]
+	if taken && !w.rewrite && err == nil {
 		err = w.d.errorf(fsapi.Exist, "commit", w.name, "there is a blob of that name")
 	}
 	if err != nil {
@@ -278,6 +280,7 @@ func (w *writer) Commit(ctx context.Context) error {
 		return err
 	}
 	w.done = true
+	w.d.used -= int64(len(old.data))
 	w.d.blobs[w.name] = blob{w.data, w.d.opts.Now()}
 	return nil
 }

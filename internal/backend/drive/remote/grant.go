@@ -186,6 +186,9 @@ func (d grantedDrive) Stat(ctx context.Context, name string) (drive.Blob, error)
 
 // Create implements drive.Drive.
 func (d grantedDrive) Create(ctx context.Context, name string, size int64) (drive.Writer, error) {
+	if drive.IsRewrite(ctx, name) {
+		return nil, errNoGrant
+	}
 	g, open, leave, err := d.authorize(name, true)
 	if err != nil {
 		return nil, err

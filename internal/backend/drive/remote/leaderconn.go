@@ -138,6 +138,14 @@ func (lc *leaderConn) inspect(ctx context.Context, o Offer, q *request, c *rpc.C
 }
 
 func (lc *leaderConn) write(ctx context.Context, d *dir.Drive, q *request, c *rpc.Call) (*response, []byte, error) {
+	if c.Op == opCreate && q.Rewrite { // not in serveWrite, which also serves the bearers of grants
+		w, err := drive.Rewrite(context.WithoutCancel(ctx), d, q.Name, q.Size)
+		if err != nil {
+			return nil, nil, err
+		}
+		a, err := lc.add(w)
+		return a, nil, err
+	}
 	a, err := lc.serveWrite(ctx, d, q, c)
 	return a, nil, err
 }

@@ -65,6 +65,7 @@ type request struct {
 	Grant    uint64        `json:"ticket,omitempty"`
 	Inspect  bool          `json:"look,omitempty"` // read without a handle
 	Repair   bool          `json:"repair,omitempty"`
+	Rewrite  bool          `json:"rewrite,omitempty"` // for a leader's opCreate: see drive.Rewrite. Releases up to 0.24.0 ignore it
 }
 
 // response is the JSON header of a reply.

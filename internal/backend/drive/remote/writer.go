@@ -34,7 +34,7 @@ func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writ
 		return nil, fsapi.Wrap(fsapi.Invalid, err, "drive "+d.o.Info.Label()+": create")
 	}
 	create := func() (drive.Writer, error) { return d.createNow(ctx, name, size) }
-	if !drive.AcceptsLateErrors(ctx) {
+	if !drive.AcceptsLateErrors(ctx) || drive.IsRewrite(ctx, name) {
 		return create()
 	}
 	class := classOf(ctx)
@@ -74,7 +74,7 @@ func (d *Drive) createNow(ctx context.Context, name string, size int64) (drive.W
 
 // newWriter returns a writer that has sent nothing yet, even with an error.
 func (d *Drive) newWriter(ctx context.Context, name string, size int64, class uint8) (w *writer, err error) {
-	w = &writer{ctx: context.Background(), d: d, q: request{Drive: d.o.Info.ID, IOClass: class, Name: name, Size: size}}
+	w = &writer{ctx: context.Background(), d: d, q: request{Drive: d.o.Info.ID, IOClass: class, Name: name, Size: size, Rewrite: drive.IsRewrite(ctx, name)}}
 	if w.q.Token, err = d.currentHandle(ctx); err == nil {
 		w.client, err = d.o.Node.Bulk(ctx)
 	}
@@ -126,7 +126,11 @@ func (w *writer) Commit(ctx context.Context) error {
 		return w.d.callError(err, "commit", w.q.Name)
 	}
 	w.done = true
-	if _, err := w.call(ctx, opCommit, nil); err != nil {
+	_, err := w.call(ctx, opCommit, nil)
+	if w.q.Rewrite && errors.Is(err, fsapi.Exist) { // the node has ignored the flag
+		err = fsapi.Errorf(fsapi.Exist, "%w", drive.ErrCannotRewrite)
+	}
+	if err != nil {
 		return w.d.callError(mapUnreachable(err), "commit", w.q.Name)
 	}
 	return nil
