@@ -91,6 +91,8 @@ func (v *checkPrinter) end(err error) error {
 			fmt.Fprintf(os.Stderr, "strake: %s were not checked\n", size(n))
 		}
 		return errProblems
+	case !v.g.JSON && v.last.UncheckedBytes > 0:
+		fmt.Fprintf(v.g.out.w, "clean\nthis covers only the drives that were found: %s of copies on the others were not checked\n", size(v.last.UncheckedBytes))
 	case !v.g.JSON:
 		fmt.Fprintln(v.g.out.w, "clean")
 	}

@@ -194,7 +194,8 @@ type metaRestoreCmd struct {
 	At     timeFlag `help:"Time to restore to, as 2006-01-02T15:04:05Z or with an offset (default with --from: the latest state)." placeholder:"TIME"`
 	From   []string `help:"A backup to read, the path of its directory or the URL of its bucket; may be given several times. The data directory (or --bucket) may be empty." placeholder:"DIR|URL" sep:"none"`
 	Drive  []string `help:"Current directory or URL of a drive to read as well; may be given several times (default without --from: the recorded drives)." placeholder:"DIR|URL" sep:"none"`
-	DryRun bool     `help:"Show what would be restored, and change nothing."`
+	Undo   bool     `help:"Go back to the state before the last restore or recovery. Files written since then are copied to lost+found."`
+	DryRun bool     `help:"Show what would be restored and which files would be lost, and change nothing."`
 
 	LoseRetained bool `help:"Restore even if files under retention, or their protection, are lost by it. They are listed."`
 }

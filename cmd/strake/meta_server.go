@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/daemon"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/recovery"
@@ -142,8 +143,8 @@ func (c *metaHistoryCmd) Run(g *globals) error {
 }
 
 func (c *metaRestoreCmd) Run(g *globals) error {
-	if c.At.IsZero() && len(c.From) == 0 && len(c.Drive) == 0 {
-		return fsapi.Errorf(fsapi.Invalid, "give a time with --at, or a backup or drive with --from or --drive")
+	if c.At.IsZero() && len(c.From) == 0 && len(c.Drive) == 0 && !c.Undo {
+		return fsapi.Errorf(fsapi.Invalid, "give a time with --at, or a backup or drive with --from or --drive; --undo reverts the last restore")
 	}
 	r := restorer{g: g, dryRun: c.DryRun}
 	return r.run(c.configFlags, origins{c.From, c.Drive}, func(cfg config.Config, from origins) error {
@@ -156,7 +157,7 @@ func (c *metaRestoreCmd) restore(g *globals, vet recovery.Vet, cfg config.Config
 	v := &checkPrinter{g: g, bar: newProgress(g)}
 	defer v.bar.clear()
 	r, err := recovery.MetaRestore(g.ctx, daemon.OpenOffline, cfg, recovery.RestoreRequest{
-		At: c.At.Time, From: from.backups, Drives: from.drives, DryRun: c.DryRun, LoseRetained: c.LoseRetained, Ask: passwordPrompt(), Vet: vet,
+		At: c.At.Time, Undo: c.Undo, From: from.backups, Drives: from.drives, DryRun: c.DryRun, LoseRetained: c.LoseRetained, Ask: passwordPrompt(), Vet: vet,
 	}, v.event)
 	if err != nil {
 		return err
@@ -174,7 +175,10 @@ func (c *metaRestoreCmd) restore(g *globals, vet recovery.Vet, cfg config.Config
 		}
 	}
 	if !g.JSON {
-		printRetainedLost(g.out.w, &r, c.DryRun)
+		printPlan(g.out.w, &r.Plan, c.DryRun)
+	}
+	if r.Undoable && !g.JSON && !c.DryRun {
+		fmt.Fprintln(g.out.w, c.undoAdvice(g, cfg.Group))
 	}
 	if c.DryRun {
 		return err
@@ -182,20 +186,47 @@ func (c *metaRestoreCmd) restore(g *globals, vet recovery.Vet, cfg config.Config
 	return v.end(err)
 }
 
-func printRetainedLost(w io.Writer, r *recovery.RestoreResult, dryRun bool) {
-	switch {
-	case r.RetainedLost > 0 && dryRun:
-		fmt.Fprintln(w, "these files under retention, or their protection, would be lost; the restore needs --lose-retained:")
-	case r.RetainedLost > 0:
-		fmt.Fprintln(w, "these files under retention, or their protection, were lost:")
+// undoAdvice names the command that undoes the restore of a group.
+func (f configFlags) undoAdvice(g *globals, group uint32) string {
+	command := "strake meta restore --undo"
+	if g.Data != defaultData() {
+		command += " --data " + shell.Quote(g.Data)
 	}
-	for _, name := range r.Retained {
-		fmt.Fprintln(w, "  "+name)
+	for _, flag := range [][2]string{{"config", f.Config}, {"password-file", f.PasswordFile}} {
+		if flag[1] != "" {
+			command += " --" + flag[0] + " " + shell.Quote(flag[1])
+		}
 	}
-	if more := r.RetainedLost - int64(len(r.Retained)); more > 0 {
-		fmt.Fprintf(w, "  and %d more\n", more)
+	if group != 0 {
+		command += fmt.Sprint(" --group ", group)
 	}
-	if r.Note != "" {
-		fmt.Fprintln(w, r.Note)
+	return "to undo this within 30 days, stop the server and run: " + command
+}
+
+// printPlan prints what a restore has cost, or would cost.
+func printPlan(w io.Writer, p *recovery.Plan, dryRun bool) {
+	var lines []string
+	were, needs := "were", ""
+	if dryRun {
+		were, needs = "would be", "; the restore needs --lose-retained"
+		for _, source := range p.Sources {
+			lines = append(lines, "  from "+source)
+		}
+		for _, name := range p.Missing {
+			lines = append(lines, "drive "+name+" cannot be read from here")
+		}
+	}
+	retained := recovery.FileList{Count: p.RetainedLost, Names: p.Retained}
+	lines = slices.Concat(lines,
+		p.Dropped.Lines("these files "+were+" removed, or replaced by their state at that time:"),
+		p.Rescued.Lines("these files were written after the last restore, and "+were+" copied to "+p.RescuedTo+":"),
+		p.ContentLines(0),
+		retained.Lines("these files under retention, or their protection, "+were+" lost"+needs+":"),
+		p.Warnings)
+	if p.Note != "" {
+		lines = append(lines, p.Note)
+	}
+	for _, line := range lines {
+		fmt.Fprintln(w, line)
 	}
 }

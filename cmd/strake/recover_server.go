@@ -109,6 +109,7 @@ func (c *recoverCmd) begin(g *globals, cfg config.Config, v *checkPrinter, vet r
 		Drives: absolute(c.Drive), Keys: keys, Vet: vet, AcceptLoss: c.AcceptLoss, ServerGone: c.ServerGone,
 		Notify: func(text string) { v.emit(recoverEvent{Note: text}, text) },
 	}
+	req.Undoable = func(group uint32) { req.Notify(c.undoAdvice(g, group)) }
 	req.Confirm = func(risks []string) error {
 		v.emit(recoverEvent{Risks: risks}, risks...)
 		if c.Yes || c.AcceptLoss || askYesNo(g, "Go on?") {

@@ -127,6 +127,12 @@ func (s *stack) open(ctx context.Context, mode datadir.Mode) error {
 		func(ctx context.Context, mode datadir.Mode) error { return s.store.OpenData(ctx, mode, s.nodes) },
 		func(ctx context.Context, _ datadir.Mode) error { return recovery.AdoptAccepted(ctx, s.store) },
 		s.store.OpenVolumes,
+		func(ctx context.Context, mode datadir.Mode) error {
+			if mode != datadir.OpenExisting { // the restore itself opens the store as a tool
+				recovery.FinishInterrupted(ctx, s.store)
+			}
+			return nil
+		},
 		func(ctx context.Context, mode datadir.Mode) error { s.newGroupParts(); return s.openRoutes(ctx, mode) },
 		s.openOps,
 	} {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -58,8 +59,17 @@ func RestoreAt(ctx context.Context, drives []drive.Drive, storeKey []byte, at ti
 	return (&restorer{key: storeKey, until: stampAt(at), apply: apply}).run(ctx, drives)
 }
 
+// RestoreEpoch is like Restore, but reads only one epoch, such as one that a rollback has abandoned.
+func RestoreEpoch(ctx context.Context, drives []drive.Drive, storeKey []byte, epoch uint64, apply func(kv.Batch) error) (Restored, error) {
+	return (&restorer{key: storeKey, until: math.MaxUint64, apply: apply, onlyEpoch: epoch}).run(ctx, drives)
+}
+
 func (r *restorer) run(ctx context.Context, drives []drive.Drive) (Restored, error) {
 	r.catalog = readCatalog(ctx, drives)
+	if r.onlyEpoch != 0 {
+		maps.DeleteFunc(r.catalog.locations, func(id blobID, _ []drive.Drive) bool { return id.epoch != r.onlyEpoch })
+		r.catalog.highestEpoch = r.onlyEpoch
+	}
 	verifyOnly := r.apply == nil
 	if verifyOnly {
 		r.apply = func(kv.Batch) error { return nil }
@@ -88,6 +98,7 @@ type restorer struct {
 	Restored
 	key         []byte
 	until       clock.Stamp // nothing later is applied
+	onlyEpoch   uint64      // 0: any
 	apply       func(kv.Batch) error
 	onePass     bool // the checkpoint is not verified before it is applied
 	catalog     *catalog

@@ -135,7 +135,8 @@ func (l Layout) Exists(fs osfs.FS) (bool, error) {
 }
 
 // Take creates the directory if necessary and locks it. It returns fsapi.Busy if another process has the lock.
-// Until Close it keeps disk space in reserve, so that the store can start and delete on a full disk.
+// Until Close it keeps disk space in reserve, so that the store can start and delete on a full disk. It
+// completes an interrupted CommitMeta.
 func (l Layout) Take(fs osfs.FS) (io.Closer, error) {
 	if err := fs.MkdirAll(l.Path, 0o700); err != nil {
 		return nil, fsapi.Wrap(fsapi.IO, err, "make data directory "+l.Path)
@@ -147,6 +148,9 @@ func (l Layout) Take(fs osfs.FS) (io.Closer, error) {
 	}
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.IO, err, "lock data directory "+l.Path)
+	}
+	if err := l.finishCommit(fs); err != nil {
+		return nil, errors.Join(err, lock.Close())
 	}
 	return keepReserve(fs, l, lock), nil
 }

@@ -27,48 +27,45 @@ func AcceptLoss(ctx context.Context, open Opener, cfg config.Config, req api.Fsc
 	if !cfg.Engine.Bucket() {
 		return fsapi.Errorf(fsapi.Invalid, "--accept-loss needs --bucket, or --rebuild for metadata that is restored from drives")
 	}
-	r, err := newRebuild(cfg, nil, emit)
+	r, err := newRebuild(datadir.Machine{}, cfg, nil, emit)
 	if err != nil {
 		return err
 	}
 	r.notify = notify
-	if err := (bucketJournal{r}).closeGap(ctx, open); err != nil {
+	if err := r.closeGap(ctx, open, consent{irreversible: true}); err != nil {
 		return err
 	}
 	req.Repair = req.Repair || r.journalGap != nil
 	return Fsck(ctx, open, cfg, req, r.emitCheck)
 }
 
-// bucketJournal is the part of a rebuild that deals with the journal of a store in a bucket.
-type bucketJournal struct{ r *rebuild }
-
 // noteGap reports a gap in the journal of a bucket store, once.
-func (j bucketJournal) noteGap(loss *bucket.Loss) error {
-	if loss == nil || j.r.journalGap != nil {
+func (r *rebuild) noteGap(loss *bucket.Loss) error {
+	if loss == nil || r.journalGap != nil {
 		return nil
 	}
-	j.r.journalGap = loss.Err
-	return j.r.problem(loss.Err.Error())
+	r.journalGap = loss.Err
+	return r.problem(loss.Err.Error())
 }
 
-// check reads the journal of a bucket store, and notes a gap. It writes nothing but a temporary cache.
-func (j bucketJournal) check(ctx context.Context) error {
-	objects, err := j.r.SharedPart(ctx, datadir.BucketMeta)
+// checkJournal reads the journal of a bucket store, and notes a gap. It writes nothing but a temporary cache.
+func (r *rebuild) checkJournal(ctx context.Context) error {
+	objects, err := r.SharedPart(ctx, datadir.BucketMeta)
 	if err != nil {
 		return err
 	}
-	j.r.OnClose(objects.Close)
+	r.OnClose(objects.Close)
 	temp, err := os.MkdirTemp("", scratchPrefix)
 	if err != nil {
 		return err
 	}
-	j.r.OnClose(func() error { return os.RemoveAll(temp) })
-	scratch := readonly.Scratch{FS: readonly.Ephemeral(osfs.OS{}), Dir: filepath.Join(temp, "cache"), Log: j.r.Log}
-	e, err := scratch.Follow(ctx, followOnce(objects, j.r.Keys.StoreKey(), &j.r.Config))
+	r.OnClose(func() error { return os.RemoveAll(temp) })
+	scratch := readonly.Scratch{FS: readonly.Ephemeral(osfs.OS{}), Dir: filepath.Join(temp, "cache"), Log: r.Log}
+	e, err := scratch.Follow(ctx, followOnce(objects, r.Keys.StoreKey(), &r.Config))
 	if err != nil {
 		return err
 	}
-	return errors.Join(j.noteGap(e.Loss()), e.Close())
+	return errors.Join(r.noteGap(e.Loss()), e.Close())
 }
 
 // followOnce returns options that open the last consistent state of a bucket store and never poll for a newer
@@ -78,20 +75,24 @@ func followOnce(objects object.Store, storeKey []byte, cfg *config.Config) bucke
 	return bucket.Options{Objects: objects, Key: storeKey, DiskBytes: int64(cfg.Engine.Cache), PollMin: never, PollMax: never, AcceptLoss: true}
 }
 
-// closeGap takes a bucket store back to the state before a gap, and saves the later data.
-func (j bucketJournal) closeGap(ctx context.Context, open Opener) error {
+// closeGap takes a bucket store back to the state before a gap, and saves the later data. The engine stages these
+// changes itself: its next checkpoint commits them.
+func (r *rebuild) closeGap(ctx context.Context, open Opener, accepted consent) error {
 	var loss *bucket.Loss
 	n, closeStore, err := open(datadir.AcceptingLoss(ctx, func(e *bucket.Engine) error {
 		if loss = e.Loss(); loss == nil {
 			return nil
 		}
+		if err := accepted.check(&Plan{journalGap: loss.Err}); err != nil {
+			return err
+		}
 		return drives.ResetClaims(ctx, e)
-	}), j.r.Config, j.r.Log, nil)
+	}), r.Config, r.Log, nil)
 	if err != nil {
 		return err
 	}
 	if loss != nil {
-		err = j.saveLaterData(ctx, n, loss)
+		err = r.saveLaterData(ctx, n, loss)
 	}
 	if err == nil {
 		err = n.SharedEngine.Checkpoint(ctx)
@@ -100,20 +101,23 @@ func (j bucketJournal) closeGap(ctx context.Context, open Opener) error {
 }
 
 // saveLaterData adopts the segments that were written after a gap, and recreates their files in lost+found.
-func (j bucketJournal) saveLaterData(ctx context.Context, n *store.Store, loss *bucket.Loss) error {
-	if j.r.finder != nil { // a recovery has found the drives, perhaps at other places
-		if err := j.r.moveDrives(ctx, n); err != nil {
+func (r *rebuild) saveLaterData(ctx context.Context, n *store.Store, loss *bucket.Loss) error {
+	if r.finder != nil { // a recovery has found the drives, perhaps at other places
+		if err := r.moveDrives(ctx, n); err != nil {
 			return err
 		}
 	}
-	if err := errors.Join(j.noteGap(loss), protectLateData(ctx, n.Meta, &n.Node)); err != nil {
+	if err := r.noteGap(loss); err != nil {
+		return err
+	}
+	if err := protectLateData(ctx, n.Meta, &n.Node); err != nil {
 		return err
 	}
 	present, err := findParts(ctx, n.Drives.Guard.Claimed())
 	if err != nil {
 		return err
 	}
-	a := newAdoption(n, present, j.r.problem)
+	a := newAdoption(n, present, r.problem)
 	for id, parts := range present {
 		if err := a.record(ctx, id, parts); err != nil {
 			return err
@@ -122,5 +126,5 @@ func (j bucketJournal) saveLaterData(ctx context.Context, n *store.Store, loss *
 	if a.unfinished {
 		return fsapi.Errorf(fsapi.IO, "the gap stays, because later segments could not be read: repeat the command, or move those named above off their drives")
 	}
-	return restoreLate(ctx, n, loss.Later, j.r.notify)
+	return restoreLate(ctx, n, loss.Later, r.notify)
 }

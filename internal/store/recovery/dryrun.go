@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"crypto/rand"
 	"errors"
 	"os"
 	"path/filepath"
@@ -15,7 +16,7 @@ const scratchPrefix = "strake-dry-run-"
 
 // beginDryRun keeps r from leaving anything in the data directory, which a recovery would then refuse. An empty or
 // missing directory is not locked: that would create it, and a lock file cannot be removed safely.
-func beginDryRun(r *rebuild) {
+func (r *rebuild) beginDryRun() {
 	names, err := osfs.Contents(r.FS, r.Dir.Path)
 	empty := len(names) == 0 || slices.Equal(names, []string{filepath.Base(r.Dir.Password())})
 	r.vacant = errors.Is(err, os.ErrNotExist) || err == nil && empty
@@ -23,16 +24,16 @@ func beginDryRun(r *rebuild) {
 
 // useScratchDir replaces a vacant data directory by a temporary one on the same disk, which must have space for the
 // metadata anyway.
-func useScratchDir(r *rebuild) error {
-	for parent := r.Dir.Path; ; parent = filepath.Dir(parent) {
-		scratch, err := os.MkdirTemp(parent, scratchPrefix)
-		if err == nil {
-			r.Dir.Path = scratch
-			r.OnClose(func() error { return os.RemoveAll(scratch) })
-			return nil
-		}
-		if !errors.Is(err, os.ErrNotExist) || parent == filepath.Dir(parent) {
-			return fsapi.Wrap(fsapi.IO, err, "create a directory for the dry run")
-		}
+func (r *rebuild) useScratchDir() error {
+	parent := r.Dir.Path
+	for !osfs.MayExist(r.FS, parent) && parent != filepath.Dir(parent) {
+		parent = filepath.Dir(parent)
 	}
+	scratch := filepath.Join(parent, scratchPrefix+rand.Text())
+	if err := r.FS.MkdirAll(scratch, 0o700); err != nil {
+		return fsapi.Wrap(fsapi.IO, err, "create a directory for the dry run")
+	}
+	r.Dir.Path = scratch
+	r.OnClose(func() error { return r.FS.RemoveAll(scratch) })
+	return nil
 }

@@ -33,9 +33,10 @@ import (
 // named, or else the newest. Until openForWriting it writes nothing, so a server may be using the drives. Not
 // safe for concurrent use.
 type finder struct {
-	fs     osfs.FS
-	counts *provider.Counts // of the requests to buckets; may be nil
-	store  identity.StoreID // zero until setStore: the drives of any store are taken
+	fs      osfs.FS
+	machine datadir.Machine  // opens buckets
+	counts  *provider.Counts // of the requests to buckets; may be nil
+	store   identity.StoreID // zero until setStore: the drives of any store are taken
 	// unowned accepts a drive whose owner record is unreadable, at a location that the caller gives. Only the
 	// keyring then shows that it belongs to the store.
 	unowned bool
@@ -111,7 +112,7 @@ func (f *finder) open(ctx context.Context, s *probeResult, mode openMode) (drive
 		}
 		return dir.Open(dir.Options{FS: f.fs, Path: s.where, Name: s.where, Role: role, ReadOnly: !mode.write})
 	}
-	objects, err := drives.OpenBucket(ctx, s.where, s.keys, provider.Options{Counts: f.counts})
+	objects, err := drives.OpenBucketOn(ctx, f.machine, s.where, s.keys, provider.Options{Counts: f.counts})
 	if err != nil {
 		return nil, err
 	}

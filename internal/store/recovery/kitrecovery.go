@@ -22,6 +22,7 @@ import (
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/store/kit"
+	"github.com/strakefs/strake/internal/store/readonly"
 )
 
 // KitRequest holds the arguments of NewKitRecovery.
@@ -39,7 +40,9 @@ type KitRequest struct {
 	Confirm func(risks []string) error
 	// Notify shows a progress message to the user.
 	Notify func(text string)
-	Vet    Vet
+	// Undoable is as in RebuildRequest, and gets the metadata group.
+	Undoable func(group uint32)
+	Vet      Vet
 }
 
 // KitRecovery brings a store back with its recovery kit: it finds the drives, rebuilds each metadata group from
@@ -174,6 +177,9 @@ func (k *KitRecovery) Try(ctx context.Context) (asOf time.Time, err error) {
 	for _, rec := range k.finder.missing(recs) {
 		k.req.Notify("drive " + k.finder.notFound(rec))
 	}
+	if err == nil && len(k.finder.missing(recs)) > 0 {
+		k.nameUnreadable(ctx, r)
+	}
 	if err == nil && r.journalGap != nil {
 		err = fsapi.Errorf(fsapi.Corrupt,
 			"%v. In a recovery the %s. If the server still runs, 'strake fsck --online --repair' repairs this", r.journalGap, goesBack)
@@ -181,6 +187,24 @@ func (k *KitRecovery) Try(ctx context.Context) (asOf time.Time, err error) {
 		err = fsapi.Errorf(fsapi.Corrupt, "%v. %s. If the server still runs, 'strake job start scrub deep' repairs this", r.gap, gapAdvice(r.gap))
 	}
 	return asOf, err
+}
+
+// nameUnreadable tells the user which files a recovery could not read. It stages the metadata in a temporary directory,
+// encrypted with a key that only this process has.
+func (k *KitRecovery) nameUnreadable(ctx context.Context, r *rebuild) {
+	r.FS, r.Dir.Path, r.notify = readonly.Ephemeral(r.FS), os.TempDir(), func(string) {}
+	survey := func(ctx context.Context, s *staged) error { return r.surveyContent(ctx, s, r.finder.drives()) }
+	var out RestoreResult
+	err := r.useScratchDir()
+	if err == nil {
+		out, err = r.replace(ctx, procedure{dryRun: true, load: r.loadNewest, adjust: survey})
+	}
+	if err != nil {
+		k.req.Notify("cannot tell which files need the missing drives: " + problem.OneLine(err))
+	}
+	for _, line := range out.ContentLines(0) {
+		k.req.Notify(line)
+	}
 }
 
 // TryGroup is Try for the further group of cfg, from its places. Call it after Try.
@@ -238,7 +262,7 @@ func (k *KitRecovery) unlockShared(ctx context.Context, r *rebuild) error {
 	if err := k.parseKeyring(ctx, r, data); err != nil || !r.Config.Engine.Bucket() {
 		return err
 	}
-	if err = (bucketJournal{r}).check(ctx); err != nil && !errors.Is(err, fsapi.Corrupt) && ctx.Err() == nil { // the store may open all the same
+	if err = r.checkJournal(ctx); err != nil && !errors.Is(err, fsapi.Corrupt) && ctx.Err() == nil { // the store may open all the same
 		k.req.Notify("the metadata in the bucket was not checked beforehand: " + problem.OneLine(err))
 		return nil
 	}

@@ -44,29 +44,27 @@ func (k *KitRecovery) Restore(ctx context.Context, open Opener, cfg config.Confi
 		cfg = k.cfg
 	}
 	r := &kitRebuild{KitRecovery: k, run: k.newRun(cfg, emit)}
-	if err := errors.Join(r.install(ctx, from), r.run.CloseLayers()); err != nil {
+	err = r.install(ctx, from)
+	if err := errors.Join(err, r.run.CloseLayers()); err != nil {
 		return err
 	}
+	if r.run.undoable && k.req.Undoable != nil {
+		k.req.Undoable(cfg.Group)
+	}
 	if r.run.journalGap != nil {
-		if err := (bucketJournal{r.run}).closeGap(ctx, open); err != nil {
+		if err := r.run.closeGap(ctx, open, consent{irreversible: k.req.AcceptLoss}); err != nil {
 			return err
 		}
 	}
-	if !r.run.Config.Engine.Shared() {
-		ctx = withOwnAdoption(ctx)
-	}
-	n, closeStore, err := open(ctx, r.run.Config, r.run.Log, nil)
-	if err != nil {
-		return err
-	}
-	err = r.complete(ctx, n)
-	if err == nil {
+	return r.run.finish(ctx, open, func(ctx context.Context, n *store.Store) error {
+		if err := r.report(ctx, n); err != nil {
+			return err
+		}
 		k.restored = k.restored || cfg.Group == 0
 		check := checkerOf(n)
 		check.SkipDrives = true
-		err = check.Fsck(ctx, api.Fsck{Repair: true}, r.run.emitCheck)
-	}
-	return errors.Join(err, closeStore(ctx))
+		return check.Fsck(ctx, api.Fsck{Repair: true}, r.run.emitCheck)
+	})
 }
 
 // install puts the keyring and the restored metadata into the data directory.
@@ -101,27 +99,43 @@ func (r *kitRebuild) install(ctx context.Context, from []string) error {
 	if err := r.takeDrives(ctx); err != nil {
 		return err
 	}
-	if noCheckpoint(r.run.gap) && !r.req.AcceptLoss {
-		return gapError(r.run.gap)
-	}
-	t := r.run.target(false)
-	if err := r.run.stage(ctx, t, r.survey); err != nil {
+	accepted := consent{gap: true, irreversible: r.req.AcceptLoss, ask: func(p *Plan) error { return r.confirm(r.risks(p)) }}
+	if _, err := r.run.replace(ctx, procedure{load: r.run.loadNewest, adjust: r.adjust, consent: accepted, install: r.installKeys}); err != nil {
 		return err
 	}
-	if err := r.confirm(r.risks()); err != nil {
-		return errors.Join(err, t.drop())
+	if r.kit.Cluster || r.owner != nil || r.run.Config.Group != 0 { // further groups or the change of owner are still to come
+		return nil
 	}
+	return r.run.Dir.EndRecovery(r.run.FS) // a server can do the rest
+}
+
+// adjust implements procedure.adjust.
+func (r *kitRebuild) adjust(ctx context.Context, s *staged) error {
+	if err := r.run.adjustNewest(ctx, s); err != nil {
+		return err
+	}
+	if err := r.survey(ctx, s.meta); err != nil {
+		return err
+	}
+	s.pending.Emptied, s.pending.Spares = r.emptied, true
+	if len(r.missing) == 0 && s.end.Whole() { // an emptied drive has no other history
+		s.undo = nil
+	}
+	if r.lost == 0 {
+		return nil
+	}
+	return r.run.surveyContent(ctx, s, r.run.finder.drives())
+}
+
+// installKeys implements procedure.install.
+func (r *kitRebuild) installKeys(ctx context.Context) error {
 	if err := r.clear(); err != nil {
 		return err
 	}
 	if err := r.run.putKeyring(r.run.Keys.Bytes()); err != nil {
 		return err
 	}
-	if err := r.letServerOpen(ctx); err != nil {
-		return err
-	}
-	_, err = t.commit(ctx)
-	return err
+	return r.letServerOpen(ctx)
 }
 
 // takeDrives opens the drives for writing, once it is known that no server uses them.
@@ -225,7 +239,7 @@ func (r *kitRebuild) setEmptiedApart(ctx context.Context, m *meta.Store) error {
 
 // risks returns the sentences that the user must confirm: the missing drives and metadata, and their
 // consequences.
-func (r *kitRebuild) risks() (list []string) {
+func (r *kitRebuild) risks(p *Plan) (list []string) {
 	for _, rec := range r.missing {
 		list = append(list, "Drive "+r.run.finder.notFound(rec)+".")
 	}
@@ -242,8 +256,9 @@ func (r *kitRebuild) risks() (list []string) {
 			"if you still have it, connect it and run this command again before you start the server. "+
 			"If it returns after that, 'strake status' shows how to get its files.")
 	}
-	if r.run.gap != nil {
-		list = append(list, gapAdvice(r.run.gap)+".")
+	list = append(list, p.ContentLines(drives.MaxFilesInMessage)...)
+	if p.gap != nil {
+		list = append(list, gapAdvice(p.gap)+".")
 	}
 	if r.kit.Cluster && r.run.Config.Group == 0 {
 		list = append(list, "This store is a cluster, and Strake cannot tell from here whether it still runs. "+
@@ -266,12 +281,11 @@ func (r *kitRebuild) installShared(ctx context.Context) error {
 		return err
 	}
 	takeOver := "This machine takes the store in " + r.run.Config.Engine.URL + " over. A server that still runs on it stops writing."
-	if r.run.journalGap != nil && !r.req.AcceptLoss { // unlike a recovery from drives, this cannot be repeated
-		return fsapi.Errorf(fsapi.Corrupt, "nothing was changed. Put the missing objects back, or add --accept-loss: the %s", goesBack)
-	}
-	if err := r.confirm(append(r.missingKitDrives(), takeOver)); err != nil {
+	accepted := consent{irreversible: r.req.AcceptLoss, ask: func(*Plan) error { return r.confirm(append(r.missingKitDrives(), takeOver)) }}
+	if err := accepted.check(&Plan{journalGap: r.run.journalGap}); err != nil {
 		return err
 	}
+	r.run.current, r.run.pending.Spares = true, true
 	r.finder.found = slices.DeleteFunc(r.finder.found, func(s probeResult) bool { return drives.IsURL(s.where) }) // the engine fences those
 	if err := r.takeDrives(ctx); err != nil {
 		return err
@@ -348,27 +362,12 @@ func (r *kitRebuild) reviewMissing(ctx context.Context, m *meta.Store) error {
 	return err
 }
 
-// complete is the part of a recovery that needs the open store.
-func (r *kitRebuild) complete(ctx context.Context, n *store.Store) error {
+// report tells the user how the recovered store differs from the lost one.
+func (r *kitRebuild) report(ctx context.Context, n *store.Store) error {
 	if r.run.Config.Group == 0 {
 		r.mount = recordedMount(ctx, n.Meta)
 	}
-	adopt := r.run.adopt
-	if n.IsShared() { // its metadata lacks nothing
-		adopt = r.run.moveDrives
-	}
-	if err := adopt(ctx, n); err != nil {
-		return err
-	}
 	if err := r.reviewMissing(ctx, n.Meta); err != nil {
-		return err
-	}
-	for _, id := range r.emptied {
-		if _, err := n.DriveManager.Forget(ctx, id); err != nil {
-			return err
-		}
-	}
-	if err := makeWritable(ctx, n, r.req.Notify); err != nil {
 		return err
 	}
 	if name := drives.MachineName(n.Drives); name != drives.ThisMachine && r.run.Config.Group == 0 {
@@ -410,11 +409,7 @@ func commandForLost(ctx context.Context, n *store.Store, rec meta.DriveRecord) (
 			own++
 		}
 	}
-	needed := false
-	err := n.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
-		needed = s.LiveBytes > 0 && isRecordedOn(&s.Segment, rec.ID)
-		return !needed
-	})
+	needed, err := holdsLiveData(ctx, n.Meta, rec.ID)
 	if own > 0 && !needed {
 		return remove, err
 	}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path"
 	"slices"
 	"strings"
 
@@ -82,7 +81,7 @@ func restoreLate(ctx context.Context, n *store.Store, later kv.Source, notify fu
 	if err != nil {
 		return err
 	}
-	l := &lateFiles{store: n, earlier: earlier, notify: notify}
+	l := &lateFiles{meta: n.Meta, earlier: earlier, notify: notify}
 	scratch := readonly.Scratch{FS: readonly.Ephemeral(n.FS), Dir: n.Dir.Meta() + ".late", User: "the recovery", Log: n.Log}
 	defer func() { err = errors.Join(err, scratch.Close(), earlier.Close()) }()
 	var next kv.Seq
@@ -104,7 +103,7 @@ func restoreLate(ctx context.Context, n *store.Store, later kv.Source, notify fu
 
 // lateFiles restores the files of one gapless run of batches at a time.
 type lateFiles struct {
-	store   *store.Store
+	meta    *meta.Store
 	earlier kv.Reader // the state before the gap
 	notify  func(string)
 
@@ -122,7 +121,7 @@ func (l *lateFiles) restoreRun(ctx context.Context) error {
 	err := e.View(ctx, func(names kv.Reader) error {
 		return meta.RemainingFiles(ctx, names, l.earlier, func(f *meta.RemainingFile) error {
 			if err := e.View(ctx, func(r kv.Reader) error { return l.restore(ctx, r, f) }); err != nil && ctx.Err() == nil {
-				l.notify(fmt.Sprintf("the later file %q (inode %d) cannot be restored: %v", path.Join(path.Join(f.Dirs...), f.Name), f.Ino, err))
+				l.notify(fmt.Sprintf("the later file %q (inode %d) cannot be restored: %v", pathOf(f), f.Ino, err))
 			}
 			return ctx.Err()
 		})
@@ -138,7 +137,7 @@ func (l *lateFiles) restoreRun(ctx context.Context) error {
 func (l *lateFiles) eachReadable(ctx context.Context, r kv.Reader, f *meta.RemainingFile, fn func(*fsapi.Extent, *fsapi.JournalFrame) error) error {
 	return f.Extents(ctx, r, func(e *fsapi.Extent, frame *fsapi.JournalFrame) error {
 		if e.Kind == fsapi.ExtentData {
-			switch _, err := l.store.Meta.Chunk(ctx, f.Volume, e.Chunk); {
+			switch _, err := l.meta.Chunk(ctx, f.Volume, e.Chunk); {
 			case err == nil:
 				frame = nil
 			case !errors.Is(err, fsapi.NotExist):
@@ -154,10 +153,13 @@ func (l *lateFiles) eachReadable(ctx context.Context, r kv.Reader, f *meta.Remai
 // restore creates one file, unless none of its content is known. It is named NAME.partial, and has holes for the unknown
 // ranges, until it is proven whole. The earlier version cannot fill them, since the gap may have changed it.
 func (l *lateFiles) restore(ctx context.Context, r kv.Reader, f *meta.RemainingFile) error {
+	if done, err := l.exists(ctx, f); err != nil || done { // an interrupted run has restored it
+		return err
+	}
 	var ino fsapi.Ino // of the new file; 0: not created yet
 	change := func(fn func(*meta.Tx, *meta.Inode) error) error {
 		var made fsapi.Ino
-		_, err := l.store.Meta.Update(ctx, f.Volume, kv.UpdateOptions{}, func(tx *meta.Tx) error {
+		_, err := l.meta.Update(ctx, f.Volume, kv.UpdateOptions{}, func(tx *meta.Tx) error {
 			in, err := l.open(tx, f, ino)
 			if err != nil {
 				return err
@@ -201,8 +203,31 @@ func (l *lateFiles) restore(ctx context.Context, r kv.Reader, f *meta.RemainingF
 		return err
 	}
 	l.whole++
-	_, err = l.store.Meta.Update(ctx, f.Volume, kv.UpdateOptions{}, func(tx *meta.Tx) error { return dropPieces(tx, f.Ino, chunks) })
+	_, err = l.meta.Update(ctx, f.Volume, kv.UpdateOptions{}, func(tx *meta.Tx) error { return dropPieces(tx, f.Ino, chunks) })
 	return err
+}
+
+// exists reports whether the whole copy of f is there.
+func (l *lateFiles) exists(ctx context.Context, f *meta.RemainingFile) (found bool, err error) {
+	err = l.meta.View(ctx, f.Volume, func(tx *meta.Tx) error {
+		in, err := tx.Inode(fsapi.RootIno)
+		for _, name := range slices.Concat([]string{"lost+found", l.dir}, f.Dirs, []string{f.Name}) {
+			if err != nil {
+				return err
+			}
+			in, err = tx.Lookup(in.Ino, name)
+		}
+		found = err == nil && isCopyOf(in, f)
+		return err
+	})
+	if errors.Is(err, fsapi.NotExist) {
+		return false, nil
+	}
+	return found, err
+}
+
+func isCopyOf(in *meta.Inode, f *meta.RemainingFile) bool {
+	return in.Type == f.Type && in.Size == f.Size && in.Mtime.Equal(f.Mtime)
 }
 
 // open returns the inode ino, or, if that is 0, creates the copy of f with the directories above it.
@@ -216,6 +241,9 @@ func (l *lateFiles) open(tx *meta.Tx, f *meta.RemainingFile, ino fsapi.Ino) (*me
 	}
 	const suffix = ".partial"
 	name := f.Name[:min(len(f.Name), fsapi.MaxName-len(suffix))] + suffix
+	if in, err := tx.Lookup(parent.Ino, name); err == nil && isCopyOf(in, f) { // an interrupted run has begun it
+		return in, nil
+	}
 	in, err := tx.Create(parent, name, meta.NewInode{Type: f.Type, Mode: f.Mode, Uid: f.Uid, Gid: f.Gid, Target: f.Target, Mtime: &f.Mtime})
 	if err != nil {
 		return nil, err

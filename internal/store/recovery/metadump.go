@@ -1,20 +1,12 @@
 package recovery
 
 import (
-	"bufio"
 	"context"
-	"errors"
 	"io"
 
-	"github.com/strakefs/strake/internal/backend/kv"
-	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
-	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/sealed"
 	"github.com/strakefs/strake/internal/store"
-	"github.com/strakefs/strake/internal/store/datadir"
-	"github.com/strakefs/strake/internal/store/drives"
 )
 
 // MetaDump writes all metadata of a store that no server has open, as JSON lines. These reveal names, sizes
@@ -27,98 +19,4 @@ func MetaDump(ctx context.Context, open Opener, cfg config.Config, req api.MetaD
 // result.
 func MetaBackup(ctx context.Context, open Opener, cfg config.Config, req api.MetaBackup, emit func(api.MetaBackupEvent) error) error {
 	return open.with(ctx, cfg, func(n *store.Store) error { return n.Backups.Take(ctx, req, emit) })
-}
-
-// MetaLoad loads a dump into a data directory or shared engine. It returns fsapi.Exist if that has metadata.
-// An encrypted dump includes the keyring; for a plain one the keyring must be in the data directory. ask is as
-// RebuildRequest.Ask.
-func MetaLoad(ctx context.Context, cfg config.Config, in io.Reader, ask func() ([]byte, error)) error {
-	r, err := newRebuild(cfg, ask, func(api.FsckEvent) error { return nil })
-	if err != nil {
-		return err
-	}
-	return r.load(ctx, in)
-}
-
-// load implements MetaLoad.
-func (r *rebuild) load(ctx context.Context, in io.Reader) (err error) {
-	defer func() { err = errors.Join(err, r.CloseLayers()) }()
-	buf := bufio.NewReaderSize(in, 1<<16)
-	head, err := buf.Peek(len(sealed.Magic))
-	if err != nil && !errors.Is(err, io.EOF) {
-		return fsapi.Wrap(fsapi.KindOf(err), err, "read the dump")
-	}
-	lock, err := r.Dir.Take(r.FS)
-	if err != nil {
-		return err
-	}
-	r.OnClose(lock.Close)
-	if err := r.refuseMeta(); err != nil {
-		return err
-	}
-	lines := io.Reader(buf)
-	if string(head) == sealed.Magic {
-		lines, err = r.unseal(ctx, buf)
-	} else {
-		err = r.requireKeyring(ctx)
-	}
-	if err != nil {
-		return err
-	}
-	t := r.target(false)
-	if err := r.populate(ctx, t, func(e kv.Engine) error {
-		if err := meta.Load(ctx, e, lines); err != nil {
-			return err
-		}
-		return drives.ResetClaims(ctx, e)
-	}); err != nil {
-		return err
-	}
-	_, err = t.commit(ctx)
-	return err
-}
-
-// unseal decrypts a dump. If the data directory has no keyring, or is only a cache, it first gets the keyring
-// of the dump.
-func (r *rebuild) unseal(ctx context.Context, in io.Reader) (io.Reader, error) {
-	dump, err := sealed.Open(in)
-	if err != nil {
-		return nil, fsapi.Wrap(fsapi.KindOf(err), err, "read the dump")
-	}
-	made, err := r.Dir.Exists(r.FS)
-	if err != nil {
-		return nil, fsapi.Wrap(fsapi.IO, err, "look into data directory "+r.Dir.Path)
-	}
-	if !made || r.Config.Engine.Shared() {
-		if err := r.putKeyring(dump.Keyring()); err != nil {
-			return nil, err
-		}
-	}
-	if err := r.openKeyring(ctx); err != nil {
-		return nil, err
-	}
-	if err := datadir.MergeKeyring(ctx, &r.Node, dump.Keyring(), datadir.RestoredMetadata); err != nil {
-		return nil, fsapi.Errorf(fsapi.KindOf(err),
-			"cannot merge the keyring of the dump with %s: load the dump into an empty data directory, with its own password (%w)",
-			r.Dir.Keyring(), err)
-	}
-	dump.Unlock(r.Keys.StoreKey())
-	return dump, nil
-}
-
-// requireKeyring refuses a plain dump if there is no keyring to read its files with. It opens the keyring if
-// the target needs it.
-func (r *rebuild) requireKeyring(ctx context.Context) error {
-	made, err := r.Dir.Exists(r.FS)
-	switch {
-	case err != nil:
-		return fsapi.Wrap(fsapi.IO, err, "look into data directory "+r.Dir.Path)
-	case !made:
-		return fsapi.Errorf(fsapi.NotExist, "%s has no keyring, which is needed to read the loaded files: "+
-			"copy the store's keyring there first (drives have it as meta/keyring), or load an encrypted dump, which includes it",
-			r.Dir.Path)
-	case r.Config.Engine.Shared():
-		return r.openKeyring(ctx)
-	}
-	return nil
 }

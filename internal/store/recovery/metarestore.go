@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store/backup"
+	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
@@ -26,46 +28,51 @@ type RestoreRequest struct {
 	At     time.Time // zero: the newest state
 	From   []string  // paths and URLs of backups
 	Drives []string  // paths and URLs of drives; without these and From: the recorded drives
+	// Undo restores the history that the last restore has abandoned. At must be zero.
+	Undo   bool
 	DryRun bool
 	// LoseRetained allows a restore that drops files under retention, or weakens their protection.
 	LoseRetained bool
 	// Ask prompts for the password if one is needed and none is configured; nil: there is no terminal.
-	Ask func() ([]byte, error)
-	Vet Vet
+	Ask     func() ([]byte, error)
+	Vet     Vet
+	Machine datadir.Machine // zero: the real one
 }
 
 // RestoreResult says what MetaRestore did, or would do.
 type RestoreResult struct {
-	As   time.Time `json:"as_of"`          // of the last change that was restored
-	Kept string    `json:"kept,omitempty"` // where the previous metadata is now
-	// RetainedLost counts the retained files and kept snapshots that the restored metadata lacks, or
-	// protects less. Retained names the first 1000.
-	RetainedLost int64    `json:"retained_lost,omitempty"`
-	Retained     []string `json:"retained,omitempty"`
-	Note         string   `json:"note,omitempty"` // why these could not be counted
-	Group        uint32   `json:"group,omitempty"`
+	Plan
+	Kept     string `json:"kept,omitempty"`     // where the previous metadata is now
+	Undoable bool   `json:"undoable,omitempty"` // RestoreRequest.Undo reverts the restore
 }
 
 // MetaRestore restores the metadata from backups and drives, as of a moment or in its newest state. Existing
 // metadata is set aside. It can also recreate a data directory or shared engine, with the drives as recorded.
 //
-// It then checks every record and segment. Deleted content whose segments are gone (gc.delay) does not come
-// back; the check names it. Without a moment, later segments are adopted as in Rebuild. It returns
-// fsapi.Immutable if retained files would be lost: see RestoreRequest.LoseRetained.
+// Going back keeps the present drives, locations of data and access rights: see carry.go. It ends with a check of every
+// record and segment, which names the files whose content was deleted meanwhile (gc.delay). Without a moment, later
+// segments go to lost+found as in Rebuild.
+//
+// It returns fsapi.Immutable if retained files would be lost (see RestoreRequest.LoseRetained), and fsapi.NotExist if the
+// state is no longer kept or there is nothing to undo.
 func MetaRestore(ctx context.Context, open Opener, cfg config.Config, req RestoreRequest, emit func(api.FsckEvent) error) (out RestoreResult, err error) {
-	r, err := newRebuild(cfg, req.Ask, emit)
+	r, err := newRebuild(req.Machine, cfg, req.Ask, emit)
 	if err != nil {
 		return out, err
 	}
+	if req.Undo && !req.At.IsZero() {
+		return out, fsapi.Errorf(fsapi.Invalid, "--undo goes back to the state before the last restore: leave out --at")
+	}
+	r.current = req.Undo || !req.At.IsZero()
 	r.chosen = true
 	if req.DryRun {
-		beginDryRun(r)
+		r.beginDryRun()
 	}
 	out, err = r.restoreAt(ctx, req)
 	if err := errors.Join(err, r.CloseLayers()); err != nil || req.DryRun {
 		return out, err
 	}
-	return out, r.finish(ctx, open, false, req.At.IsZero())
+	return out, r.finish(ctx, open, r.checkAll(false))
 }
 
 // restoreAt restores beside the present metadata, and then swaps the two.
@@ -74,51 +81,109 @@ func (r *rebuild) restoreAt(ctx context.Context, req RestoreRequest) (out Restor
 		return out, err
 	}
 	if r.vacant {
-		if err := useScratchDir(r); err != nil {
+		if err := r.useScratchDir(); err != nil {
 			return out, err
 		}
 	}
-	t := &openedTarget{target: r.target(req.DryRun)}
 	if !req.DryRun {
 		if err := r.takeDrives(ctx); err != nil {
 			return out, err
 		}
 	}
-	from := slices.Concat(r.backups, r.finder.drives())
-	key := r.Keys.StoreKey()
-	res, err := r.restoreInto(ctx, t, from, func(ctx context.Context, metered []drive.Drive, apply func(kv.Batch) error) (res checkpoint.Restored, err error) {
-		if req.At.IsZero() {
-			res, err = checkpoint.Restore(ctx, metered, key, apply)
-		} else if res, err = checkpoint.RestoreAt(ctx, metered, key, req.At, apply); err == nil {
-			err = refuseMisdated(&res, req.At, r.Clock.Now())
+	load := func(ctx context.Context, s *staged) error { return r.loadAt(ctx, s, req.At) }
+	compare := r.compareWithPresent
+	if req.Undo {
+		u, err := r.beginUndo(ctx)
+		if err != nil {
+			return out, err
 		}
-		if err == nil && res.Seq > 0 && req.Vet != nil && r.Config.Group == 0 {
-			var m *meta.Store
-			if m, err = meta.OpenReadOnly(ctx, t.engine, meta.Options{}); err == nil {
-				err = req.Vet(ctx, m, key)
-			}
+		if committed, err := u.interrupted(ctx); err != nil || committed {
+			return RestoreResult{Plan: Plan{As: u.last.AsOf, Group: r.Config.Group}, Undoable: committed}, err
 		}
-		if err == nil && res.Seq > 0 {
-			err = r.checkRetained(ctx, req, metered, t.engine, &out)
-		}
-		if err == nil && res.Seq > 0 && req.At.IsZero() {
-			r.gap = res.Gap
-			err = r.relocate(ctx, t.engine, nil)
-		}
-		return res, err
-	})
-	if err == nil && res.Seq == 0 {
-		err = fsapi.Errorf(fsapi.NotExist, "at %v nothing was in the store yet", req.At.UTC().Format(time.RFC3339))
+		load, compare = u.load, u.adjust
 	}
-	if err == nil && !req.DryRun {
-		err = r.saveKeyring(ctx)
+	adjust := func(ctx context.Context, s *staged) error {
+		if err := compare(ctx, s); err != nil {
+			return err
+		}
+		return r.adjustChosen(ctx, s, req)
 	}
-	out.As, out.Group = res.Stamp.Time().UTC(), r.Config.Group
-	if err != nil || req.DryRun {
-		return out, errors.Join(err, t.drop())
+	accepted := consent{gap: true, retained: req.LoseRetained}
+	return r.replace(ctx, procedure{load: load, adjust: adjust, consent: accepted, install: r.saveKeyring, dryRun: req.DryRun})
+}
+
+// loadAt implements procedure.load with the state at a moment, or with the newest if at is zero.
+func (r *rebuild) loadAt(ctx context.Context, s *staged, at time.Time) error {
+	read := checkpoint.Restore
+	if s.rollback = !at.IsZero(); s.rollback {
+		read = func(ctx context.Context, from []drive.Drive, key []byte, apply func(kv.Batch) error) (checkpoint.Restored, error) {
+			return checkpoint.RestoreAt(ctx, from, key, at, apply)
+		}
 	}
-	out.Kept, err = t.commit(ctx)
-	return out, err
+	if err := r.loadLog(ctx, s, slices.Concat(r.backups, r.finder.drives()), read); err != nil {
+		return err
+	}
+	if err := refuseMisdated(&s.end, at, r.Clock.Now()); err != nil {
+		return err
+	}
+	if s.end.Seq == 0 {
+		return fsapi.Errorf(fsapi.NotExist, "at %v nothing was in the store yet", at.UTC().Format(time.RFC3339))
+	}
+	return nil
+}
+
+// compareWithPresent finds the metadata that s replaces, carries over what must not go back, and notes what is lost.
+func (r *rebuild) compareWithPresent(ctx context.Context, s *staged) error {
+	if err := r.lookAround(ctx, s.meta); err != nil {
+		return err
+	}
+	err := r.openPresent(ctx, s.end.Stamp)
+	if ctx.Err() != nil || errors.Is(err, fsapi.NoSpace) {
+		return cmp.Or(ctx.Err(), err)
+	}
+	if err != nil && s.rollback { // damage is a usual reason for a restore, and must not prevent it
+		s.Note = uncomparedNote(err)
+		s.Warnings = append(s.Warnings, "users, tokens and keys may go back too: if you revoked anybody's access after that time, do so again")
+	}
+	if r.present == nil {
+		if err == nil && s.end.Whole() { // no later state is known
+			return nil
+		}
+		return r.abandon(ctx, s, r.visible.drives())
+	}
+	knowsMore, err := r.present.succeeds(ctx, s.meta)
+	if err != nil {
+		return err
+	}
+	// With the newest state of named drives, the operator has chosen another history, and not an earlier time.
+	if goesBack := s.rollback || len(r.backups) > 0; goesBack && knowsMore {
+		if err := r.carry(ctx, s, isCarried, false); err != nil {
+			return err
+		}
+	}
+	if err := r.compareFiles(ctx, s, nil); err != nil {
+		return err
+	}
+	return r.abandon(ctx, s, r.visible.drives())
+}
+
+// adjustChosen ends procedure.adjust for MetaRestore.
+func (r *rebuild) adjustChosen(ctx context.Context, s *staged, req RestoreRequest) error {
+	if req.Vet != nil && r.Config.Group == 0 {
+		if err := req.Vet(ctx, s.meta, r.Keys.StoreKey()); err != nil {
+			return err
+		}
+	}
+	if err := r.relocate(ctx, s.meta); err != nil {
+		return err
+	}
+	if err := r.lookAround(ctx, s.meta); err != nil {
+		return err
+	}
+	if err := s.noteMissing(ctx, r.visible); err != nil || !req.DryRun {
+		return err
+	}
+	return r.surveyContent(ctx, s, r.visible.drives())
 }
 
 // refuseMisdated fails if a point-in-time restore has stopped at a change that is dated in the future. Stamps
@@ -197,12 +262,12 @@ type MetaSpan struct {
 
 // MetaHistory lists the periods that the backups and drives of req can restore.
 func MetaHistory(ctx context.Context, cfg config.Config, req RestoreRequest) (spans []MetaSpan, err error) {
-	r, err := newRebuild(cfg, req.Ask, func(api.FsckEvent) error { return nil })
+	r, err := newRebuild(req.Machine, cfg, req.Ask, func(api.FsckEvent) error { return nil })
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, r.CloseLayers()) }()
-	beginDryRun(r)
+	r.beginDryRun()
 	if err := r.prepare(ctx, func() error { return r.openSources(ctx, req) }); err != nil {
 		return nil, err
 	}

@@ -1,7 +1,6 @@
 package recovery
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -24,7 +23,6 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/telemetry"
-	"github.com/strakefs/strake/internal/store"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/store/readonly"
@@ -40,7 +38,10 @@ type RebuildRequest struct {
 	Ask func() ([]byte, error)
 	// Notify shows a progress message to the user. It may be nil.
 	Notify func(text string)
-	Vet    Vet
+	// Undoable is called after a rebuild that may have left changes out, and that RestoreRequest.Undo reverts. It may be nil.
+	Undoable func()
+	Vet      Vet
+	Machine  datadir.Machine // zero: the real one
 }
 
 // Vet may refuse to restore group 0, before anything is changed. m has at least the settings of the cluster. It may be called
@@ -51,20 +52,24 @@ type Vet func(ctx context.Context, m *meta.Store, storeKey []byte) error
 // after it, and adopts later segments into lost+found. It ends with a check that repairs counters. Until the
 // metadata is restored, a failure changes nothing. fsapi.Corrupt: the metadata has a gap, and req does not accept that.
 func Rebuild(ctx context.Context, open Opener, cfg config.Config, req RebuildRequest, emit func(api.FsckEvent) error) error {
-	r, err := newRebuild(cfg, req.Ask, emit)
+	r, err := newRebuild(req.Machine, cfg, req.Ask, emit)
 	if err != nil {
 		return err
 	}
 	if r.vet = req.Vet; req.Notify != nil {
 		r.notify = req.Notify
 	}
-	if err := errors.Join(r.restore(ctx, req), r.CloseLayers()); err != nil {
+	err = r.restore(ctx, req)
+	if err := errors.Join(err, r.CloseLayers()); err != nil {
 		return err
 	}
-	return r.finish(ctx, open, req.Deep, true)
+	if r.undoable && req.Undoable != nil {
+		req.Undoable()
+	}
+	return r.finish(ctx, open, r.checkAll(req.Deep))
 }
 
-// rebuild is one run of Rebuild, MetaRestore or MetaLoad.
+// rebuild is one run of a restore, for one metadata group. replace.go has its steps.
 type rebuild struct {
 	datadir.Node
 	emit     func(api.FsckEvent) error
@@ -83,14 +88,34 @@ type rebuild struct {
 	verified   int             // how many drives verifyMetadata has read without meeting damage
 	gap        *checkpoint.Gap // at which the metadata ends; nil: none
 	journalGap error           // the same for a store in a bucket
+
+	visible  *finder // has the drives of finder, and those that are only read; see lookAround
+	present  *state  // the metadata that is replaced; nil: unknown
+	replaced string  // see replacedMeta
+	undoable bool    // the staged metadata has a new undoRecord
+	pending  pendingRecord
+	current  bool // the metadata has not gone back, so there is nothing to adopt
 }
 
-func newRebuild(cfg config.Config, ask func() ([]byte, error), emit func(api.FsckEvent) error) (*rebuild, error) {
+// unattendedRebuild returns the run of a starting server, which reports to the log. It shares n's keyring.
+func unattendedRebuild(n *datadir.Node) *rebuild {
+	r := &rebuild{Node: n.Bare(), notify: func(text string) { n.Log.Warn(text) }}
+	r.Keys = n.Keys
+	r.emit = func(e api.FsckEvent) error {
+		if e.Problem != "" {
+			n.Log.Warn("the restore of the metadata has found a problem", "problem", e.Problem)
+		}
+		return nil
+	}
+	return r
+}
+
+func newRebuild(m datadir.Machine, cfg config.Config, ask func() ([]byte, error), emit func(api.FsckEvent) error) (*rebuild, error) {
 	log, err := telemetry.NewLogger(os.Stderr, "error", cfg.Log.Format)
 	if err != nil {
 		return nil, err
 	}
-	r := &rebuild{Node: datadir.New(cfg, log), emit: emit, notify: func(text string) { log.Error(text) }}
+	r := &rebuild{Node: datadir.NewOn(m, cfg, log), emit: emit, notify: func(text string) { log.Error(text) }}
 	if ask != nil {
 		r.PasswordPrompt = keyring.Prompted(ask)
 	}
@@ -101,21 +126,6 @@ func newRebuild(cfg config.Config, ask func() ([]byte, error), emit func(api.Fsc
 func (r *rebuild) bare() *datadir.Node {
 	n := r.Bare()
 	return &n
-}
-
-// finish opens the restored store, optionally adopts what only the drives know, and checks it.
-func (r *rebuild) finish(ctx context.Context, open Opener, deep, adopt bool) error {
-	if adopt {
-		ctx = withOwnAdoption(ctx)
-	}
-	n, closeStore, err := open(ctx, r.Config, r.Log, r.PasswordPrompt)
-	if err != nil {
-		return err
-	}
-	if adopt {
-		err = r.adopt(ctx, n)
-	}
-	return errors.Join(err, reportPreserved(r, n), checkerOf(n).Fsck(ctx, api.Fsck{Repair: true, Deep: deep}, r.emitCheck), closeStore(ctx))
 }
 
 // restore fills an empty engine from the drives.
@@ -134,46 +144,18 @@ func (r *rebuild) restore(ctx context.Context, req RebuildRequest) error {
 		recs = slices.DeleteFunc(recs, func(rec meta.DriveRecord) bool { return rec.Kind == drives.KindNode }) // its node may still serve it
 		return !r.named && r.finder.follow(ctx, recs, r.Keys.StoreKey(), false)
 	})
-	refuseGap := func(context.Context, *meta.Store) error {
-		if r.gap == nil || req.AcceptLoss {
-			return nil
-		}
-		return gapError(r.gap)
+	if err != nil {
+		return err
 	}
-	if err := cmp.Or(err, refuseGap(ctx, nil)); err != nil {
+	accepted := consent{gap: req.AcceptLoss, irreversible: req.AcceptLoss}
+	if err := accepted.check(&Plan{gap: r.gap}); err != nil { // do not load what would be refused
 		return err
 	}
 	if err := r.takeDrives(ctx); err != nil {
 		return err
 	}
-	t := r.target(false)
-	if err := r.stage(ctx, t, refuseGap); err != nil { // the drive that closed a gap may have failed since
-		return err
-	}
-	if err := r.saveKeyring(ctx); err != nil {
-		return errors.Join(err, t.drop())
-	}
-	_, err = t.commit(ctx)
+	_, err = r.replace(ctx, procedure{load: r.loadNewest, adjust: r.adjustNewest, consent: accepted, install: r.saveKeyring})
 	return err
-}
-
-// noCheckpoint reports whether there is a gap at the very beginning.
-func noCheckpoint(g *checkpoint.Gap) bool { return g != nil && g.After.Epoch == 0 }
-
-// gapAdvice returns the user's options, to be printed after the description of the gap.
-func gapAdvice(g *checkpoint.Gap) string {
-	const other = "Another drive may have the missing part: connect it, or name all drives with --drive. "
-	if noCheckpoint(g) {
-		return other + "If you have a metadata backup, use 'strake meta restore --from'. " +
-			"Otherwise users, snapshots, storage policies and most file names are lost, and all content goes to lost+found"
-	}
-	return other + "Otherwise the " + goesBack
-}
-
-const goesBack = "store goes back to the state before the gap, and what can be read of later files goes to lost+found"
-
-func gapError(g *checkpoint.Gap) error {
-	return fsapi.Errorf(fsapi.Corrupt, "%v, and nothing was changed. %s: for that, repeat the command with --accept-loss", g, gapAdvice(g))
 }
 
 // verifyMetadata reads all metadata on the drives and sets r.gap. It writes nothing and reports no problems. It
@@ -216,7 +198,7 @@ func (r *rebuild) readRecords(ctx context.Context) (res readonly.Restored, recs 
 	}
 	job := readonly.Restore{From: r.finder.drives(), StoreKey: r.Keys.StoreKey(), Complete: (*checkpoint.Restored).Whole}
 	job.Each = func(b kv.Batch) error {
-		b.Ops = slices.DeleteFunc(slices.Clone(b.Ops), func(op kv.Op) bool { return !meta.IsDriveKey(op.Key) && !bytes.Contains(op.Key, []byte("cluster")) })
+		b.Ops = slices.DeleteFunc(slices.Clone(b.Ops), func(op kv.Op) bool { return !meta.IsDriveKey(op.Key) && !meta.IsSettingKey(op.Key, "cluster") })
 		return replayInto(ctx, e)(b)
 	}
 	err = drives.Reporting(ctx, r.progress("verify metadata"), func(ctx context.Context, bytes *atomic.Int64) (err error) {
@@ -243,29 +225,40 @@ func (r *rebuild) progress(phase string) func(bytes int64) error {
 	return func(bytes int64) error { return r.emit(api.FsckEvent{Phase: phase, Done: bytes, Unit: api.UnitBytes}) }
 }
 
-// stage restores the newest metadata into a target, without committing it. inspect is as for relocate.
-func (r *rebuild) stage(ctx context.Context, into target, inspect func(context.Context, *meta.Store) error) error {
+// loadNewest implements procedure.load with the newest metadata on the drives. Call verifyMetadata first.
+func (r *rebuild) loadNewest(ctx context.Context, s *staged) error {
 	if noCheckpoint(r.gap) {
-		return r.populate(ctx, into, func(e kv.Engine) error { return r.beginEmpty(ctx, e) })
+		s.from, s.Sources, s.end.Gap = r.finder.drives(), r.finder.places(), r.gap
+		return r.beginEmpty(ctx, s.engine)
 	}
-	t := &openedTarget{target: into}
-	restore := checkpoint.Restore
+	read := checkpoint.Restore
 	if r.verified == len(r.finder.found) {
-		restore = checkpoint.RestoreInOnePass
+		read = checkpoint.RestoreInOnePass
 	}
-	res, err := r.restoreInto(ctx, t, r.finder.drives(),
-		func(ctx context.Context, from []drive.Drive, apply func(kv.Batch) error) (checkpoint.Restored, error) {
-			res, err := restore(ctx, from, r.Keys.StoreKey(), apply)
-			if r.gap = res.Gap; err == nil && res.Seq > 0 {
-				err = r.relocate(ctx, t.engine, inspect)
-			}
-			return res, err
-		})
-	if err != nil || res.Seq == 0 {
+	return r.loadLog(ctx, s, r.finder.drives(), read)
+}
+
+// adjustNewest implements procedure.adjust after loadNewest.
+func (r *rebuild) adjustNewest(ctx context.Context, s *staged) error {
+	if err := r.relocate(ctx, s.meta); err != nil {
 		return err
 	}
-	as := res.Stamp.Time().UTC()
-	return r.emit(api.FsckEvent{AsOf: &as})
+	if err := r.lookAround(ctx, s.meta); err != nil {
+		return err
+	}
+	if err := s.noteMissing(ctx, r.visible); err != nil {
+		return err
+	}
+	unnamed := slices.DeleteFunc(r.visible.drives(), func(d drive.Drive) bool { return r.finder.byID(d.Info().ID) != nil })
+	if mayLackChanges := !s.end.Whole() || len(s.Missing) > 0 || r.newestHead(ctx, unnamed).Stamp > s.end.Stamp; mayLackChanges {
+		if err := r.abandon(ctx, s, s.from); err != nil {
+			return err
+		}
+	}
+	if s.As.IsZero() {
+		return nil
+	}
+	return r.emit(api.FsckEvent{AsOf: &s.As})
 }
 
 // beginEmpty creates new metadata when no checkpoint has survived. It has only the drives that were found, and
@@ -284,8 +277,7 @@ func (r *rebuild) beginEmpty(ctx context.Context, e kv.Engine) error {
 			return err
 		}
 	}
-	return errors.Join(protectLateData(ctx, m, &r.Node), recordForkPoint(ctx, r, e, r.finder.drives(), checkpoint.Restored{}),
-		drives.ResetClaims(ctx, e), r.problem(r.gap.String()))
+	return nil
 }
 
 // unknownDrive returns a record for a drive that the restored metadata lacks.
@@ -294,12 +286,8 @@ func unknownDrive(id fsapi.DriveID) meta.DriveRecord {
 }
 
 // relocate records in restored metadata where its drives are now, so that the store does not look for them at
-// their former places, and protects their later segments. It then calls inspect, unless that is nil.
-func (r *rebuild) relocate(ctx context.Context, e kv.Engine, inspect func(context.Context, *meta.Store) error) error {
-	m, err := meta.Open(ctx, e, meta.Options{})
-	if err != nil {
-		return err
-	}
+// their former places.
+func (r *rebuild) relocate(ctx context.Context, m *meta.Store) error {
 	recs, err := m.Drives(ctx)
 	if err != nil {
 		return err
@@ -319,18 +307,7 @@ func (r *rebuild) relocate(ctx context.Context, e kv.Engine, inspect func(contex
 			}
 		}
 	}
-	if r.gap != nil {
-		if err := protectLateData(ctx, m, &r.Node); err != nil {
-			return err
-		}
-	}
-	if err := markLocalPending(ctx, m); err != nil {
-		return err
-	}
-	if inspect == nil {
-		return nil
-	}
-	return inspect(ctx, m)
+	return nil
 }
 
 // isPlace reports whether a drive's recorded place, which may name a node, is the directory at path.
@@ -361,7 +338,7 @@ func (r *rebuild) prepare(ctx context.Context, open func() error) error {
 		r.OnClose(lock.Close)
 	}
 	r.finder = newFinder(r.FS)
-	r.finder.unowned = true
+	r.finder.unowned, r.finder.machine = true, r.Machine
 	r.OnClose(r.finder.close)
 	if err := open(); err != nil {
 		return err
@@ -541,7 +518,11 @@ func (r *rebuild) saveKeyring(ctx context.Context) error {
 			return err
 		}
 	}
-	err := drives.MergeKeyring(ctx, &r.Node, r.finder.drives(), datadir.RestoredMetadata)
+	from := r.finder.drives()
+	if r.present != nil && !r.present.local { // the locations that were carried over may need the keys of those drives
+		from = r.visible.drives()
+	}
+	err := drives.MergeKeyring(ctx, &r.Node, from, datadir.RestoredMetadata)
 	if len(r.backups) > 0 { // a backup may have the highest epoch, and yet lack keys of the drives
 		err = errors.Join(err, drives.MergeKeyring(ctx, &r.Node, slices.Concat(r.backups, r.finder.drives()), datadir.RestoredMetadata))
 	}
@@ -558,96 +539,4 @@ func newestKeyring(ctx context.Context, from []drive.Drive) ([]byte, error) {
 		return best, nil
 	}
 	return nil, cmp.Or(err, errors.New("the copies that were found are damaged"))
-}
-
-// restoreInto fills a target by calling restore with the drives, and reports the progress.
-func (r *rebuild) restoreInto(
-	ctx context.Context, t target, from []drive.Drive,
-	restore func(ctx context.Context, from []drive.Drive, apply func(kv.Batch) error) (checkpoint.Restored, error),
-) (res checkpoint.Restored, err error) {
-	err = r.populate(ctx, t, func(e kv.Engine) error {
-		err := drives.Reporting(ctx, r.progress("restore metadata"), func(ctx context.Context, bytes *atomic.Int64) (err error) {
-			res, err = restore(ctx, drives.Meter(from, bytes), replayInto(ctx, e))
-			return err
-		})
-		for _, p := range res.Problems {
-			r.notify("metadata copies: " + p) // only a gap is a loss
-		}
-		if err == nil && r.gap != nil {
-			err = r.problem(r.gap.String())
-		} else if err == nil && res.Gap != nil { // it may lie after the moment that was asked for
-			r.notify(res.Gap.String())
-		}
-		if err != nil || res.Seq == 0 {
-			return err
-		}
-		if err := recordForkPoint(ctx, r, e, from, res); err != nil {
-			return err
-		}
-		return drives.ResetClaims(ctx, e)
-	})
-	return res, err
-}
-
-// replayInto returns the function by which a restore writes each batch to e.
-func replayInto(ctx context.Context, e kv.Engine) func(kv.Batch) error {
-	return func(b kv.Batch) error {
-		_, err := e.Update(ctx, kv.UpdateOptions{}, func(tx kv.Tx) error { return replay(tx, b.Ops) })
-		return err
-	}
-}
-
-// replay applies the operations of a batch to a transaction.
-func replay(tx kv.Tx, ops []kv.Op) error {
-	for _, op := range ops {
-		switch op.Kind {
-		case kv.OpPut:
-			tx.Put(op.Key, op.Value)
-		case kv.OpDelete:
-			tx.Delete(op.Key)
-		case kv.OpAdd:
-			tx.Add(op.Key, op.Delta)
-		default:
-			return fsapi.Errorf(fsapi.Corrupt, "a batch holds an operation of kind %d", op.Kind)
-		}
-	}
-	return nil
-}
-
-// moveDrives records the present location of each drive, found by its identity.
-func (r *rebuild) moveDrives(ctx context.Context, n *store.Store) error {
-	known, err := n.DriveManager.ConfigRecords(ctx)
-	if err != nil {
-		return err
-	}
-	removed := map[fsapi.DriveID]bool{}
-	for _, e := range known {
-		if id, err := fsapi.ParseDriveID(e.Drive); err == nil && e.Removed != nil {
-			removed[id] = true
-		}
-	}
-	for _, s := range r.finder.found {
-		info := s.drive.Info()
-		rec, ok := n.Drives.Record(info.ID)
-		if ok && rec.Where == info.Where {
-			continue
-		}
-		if !ok && removed[info.ID] {
-			continue // removed, but still in the configuration
-		}
-		if !ok {
-			rec = unknownDrive(info.ID)
-		}
-		rec = s.placed(rec, n.Keys.StoreKey())
-		if err := n.DriveManager.Start(ctx, rec); err != nil {
-			if err := r.skipDrive(rec.Where, err); err != nil {
-				return err
-			}
-			continue
-		}
-		if err := n.Meta.PutDrive(ctx, rec); err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -3,10 +3,10 @@ package recovery
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/drive"
-	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/rollback"
 	"github.com/strakefs/strake/internal/core/api"
@@ -25,27 +25,18 @@ import (
 // CommitRestored and opens it again. As after any rollback, the store is held read-only if the drives show
 // later changes. With any other error the metadata stays as it is.
 func RollForward(ctx context.Context, n *datadir.Node, from []drive.Drive, after clock.Stamp, path func(meta.DriveRecord) string) error {
-	r := &rebuild{Node: n.Bare()}
-	t, key := dirTarget{r}, n.Keys.StoreKey()
-	var res checkpoint.Restored
-	err := r.populate(ctx, t, func(e kv.Engine) (err error) {
-		res, err = checkpoint.Restore(ctx, from, key, replayInto(ctx, e))
-		if res.Gap != nil {
-			res.Problems = append(res.Problems, res.Gap.String())
-		}
-		for _, p := range res.Problems {
-			n.Log.Warn("a copy of the metadata cannot be used", "problem", p)
-		}
-		if err != nil {
-			return err
-		}
-		if res.Stamp <= after {
-			return fsapi.Errorf(fsapi.Corrupt, "the newer copies are damaged: %v", res.Problems)
-		}
-		if err := markRestored(ctx, e, res.Stamp, path); err != nil {
-			return err
-		}
-		return drives.MergeKeyring(ctx, n, from, datadir.RestoredMetadata) // first: a key must be durable before the data that needs it
+	r := unattendedRebuild(n)
+	_, err := r.stage(ctx, dirTarget{r}, procedure{
+		automatic: true,
+		load:      func(ctx context.Context, s *staged) error { return r.loadLog(ctx, s, from, checkpoint.Restore) },
+		adjust: func(ctx context.Context, s *staged) error {
+			if s.end.Stamp <= after {
+				return fsapi.Errorf(fsapi.Corrupt, "the newer copies are damaged: %v", slices.Concat(s.end.Problems, r.skipped))
+			}
+			return markRestored(ctx, s.meta, s.end.Stamp, path)
+		},
+		consent: consent{gap: true}, // the drives then show later changes, so the store is held read-only
+		install: func(ctx context.Context) error { return drives.MergeKeyring(ctx, n, from, datadir.RestoredMetadata) },
 	})
 	if err != nil {
 		return err
@@ -68,11 +59,7 @@ func CommitRestored(ctx context.Context, n *datadir.Node) error {
 }
 
 // markRestored records in metadata that it was rolled forward to a stamp.
-func markRestored(ctx context.Context, e kv.Engine, asOf clock.Stamp, path func(meta.DriveRecord) string) error {
-	m, err := meta.Open(ctx, e, meta.Options{})
-	if err != nil {
-		return err
-	}
+func markRestored(ctx context.Context, m *meta.Store, asOf clock.Stamp, path func(meta.DriveRecord) string) error {
 	recs, err := m.Drives(ctx)
 	if err != nil {
 		return err
@@ -84,8 +71,11 @@ func markRestored(ctx context.Context, e kv.Engine, asOf clock.Stamp, path func(
 	for _, rec := range recs {
 		if at := path(rec); at != rec.Where {
 			rec.Where = at
+			if err := m.PutDrive(ctx, rec); err != nil {
+				return err
+			}
 			// The note is for the next start: a drive that is still unreachable may have even newer metadata.
-			if err := errors.Join(m.PutDrive(ctx, rec), ledger.Move(ctx, rec.ID)); err != nil {
+			if err := ledger.Move(ctx, rec.ID); err != nil {
 				return err
 			}
 		}

@@ -39,7 +39,7 @@ func (r *rebuild) target(dryRun bool) target {
 // dirTarget is the directory of the embedded engine.
 type dirTarget struct{ r *rebuild }
 
-func (t dirTarget) stagingDir() string { return t.r.Dir.Meta() + ".new" }
+func (t dirTarget) stagingDir() string { return t.r.Dir.StagedMeta() }
 
 // open implements target.
 func (t dirTarget) open(context.Context) (kv.Engine, error) {
@@ -49,29 +49,21 @@ func (t dirTarget) open(context.Context) (kv.Engine, error) {
 	return pebble.Open(t.r.PebbleOptions(t.stagingDir()))
 }
 
-// commit implements target. A crash leaves the old metadata, the new, or, between the two renames, neither in
-// place. A start refuses the last case, and says where to look.
+// commit implements target.
 func (t dirTarget) commit(context.Context) (kept string, err error) {
-	fs, at := t.r.FS, t.r.Dir
-	moves := [][2]string{{t.stagingDir(), at.Meta()}}
-	names, err := fs.ReadDir(at.Meta())
-	switch {
-	case err != nil && !errors.Is(err, os.ErrNotExist):
-		return "", fsapi.Wrap(fsapi.IO, err, "look into "+at.Meta())
-	case len(names) > 0:
-		kept = at.Meta() + ".before-" + datadir.Timestamp(time.Now())
-		moves = [][2]string{{at.Meta(), kept}, moves[0]}
-	case err == nil:
-		if err := fs.Remove(at.Meta()); err != nil {
-			return "", fsapi.Wrap(fsapi.IO, err, "remove the empty "+at.Meta())
-		}
+	kept = t.r.replacedMeta()
+	if err := t.r.Dir.CommitMeta(t.r.FS, kept); err != nil || !osfs.Exists(t.r.FS, kept) {
+		return "", err
 	}
-	for _, move := range moves {
-		if err := fs.Rename(move[0], move[1]); err != nil {
-			return "", fsapi.Wrap(fsapi.IO, err, "put the restored metadata in place")
-		}
+	return kept, nil
+}
+
+// replacedMeta returns the path at which the commit keeps the metadata of the data directory.
+func (r *rebuild) replacedMeta() string {
+	if r.replaced == "" {
+		r.replaced = r.Dir.ReplacedMeta(r.FS, r.Clock.Now())
 	}
-	return kept, fs.SyncDir(at.Path)
+	return r.replaced
 }
 
 // drop implements target.

@@ -168,7 +168,7 @@ func (r *tikvRig) dump(n *store.Store) *bytes.Buffer {
 
 func (r *tikvRig) load(cfg config.Config, dump []byte) error {
 	r.t.Helper()
-	l, err := newRebuild(cfg, nil, func(api.FsckEvent) error { return nil })
+	l, err := newRebuild(datadir.Machine{}, cfg, nil, func(api.FsckEvent) error { return nil })
 	r.must(err)
 	l.Cluster = r.cluster
 	return l.load(r.t.Context(), bytes.NewReader(dump))

@@ -1,0 +1,172 @@
+package recovery
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/store/tokens"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+// A rollback takes back the history of the files. It keeps what the present metadata knows about where their bytes are,
+// and about who has access.
+
+// carriedSettings are the prefixes of the settings that keep their present values.
+var carriedSettings = []string{
+	iam.RecordPrefix,            // users, groups, passwords, access keys and policies, devices, shared folders
+	tokens.Setting,              // bearer tokens
+	"rest.link/", "rest.shares", // links
+	"kit.", "keys.", // they describe the keyring, which does not go back
+	"tls.authority",
+	"cluster",       // members, removed nodes, invitations, terms
+	"config.shared", // exports and identity providers, among others
+	"drive.",        // bucket keys, generations, removals
+	"damaged/",      // parts that must not count as copies
+	"job/",          // such as the evacuation of a drive
+}
+
+// isCarried reports whether a setting keeps its present value. Metadata groups go back with the volumes that they hold.
+func isCarried(setting string) bool {
+	hasPrefix := func(prefix string) bool { return strings.HasPrefix(setting, prefix) }
+	return slices.ContainsFunc(carriedSettings, hasPrefix) && !hasPrefix("cluster.group.")
+}
+
+// carry copies into s what it keeps of r.present. selected and sinceBaseline are as for meta.Carry.Settings.
+func (r *rebuild) carry(ctx context.Context, s *staged, selected func(string) bool, sinceBaseline bool) error {
+	c := meta.Carry{From: r.present.view, To: s.meta}
+	former, err := s.meta.Drives(ctx)
+	if err != nil {
+		return err
+	}
+	if err := c.Numbers(ctx); err != nil {
+		return err
+	}
+	if err := c.Settings(ctx, selected, sinceBaseline); err != nil {
+		return err
+	}
+	if err := c.Locations(ctx); err != nil {
+		return err
+	}
+	if err := r.reconcileDrives(ctx, s, former); err != nil {
+		return err
+	}
+	if err := c.ForgetRemovedDrives(ctx); err != nil {
+		return err
+	}
+	return c.DirectoryXattrs(ctx, map[string]func(restored, present []byte) []byte{
+		vfs.BucketPolicyXattr: func(_, present []byte) []byte { return present },
+		vfs.BucketXattr:       withPresentAccess,
+	})
+}
+
+// bucketAccessFields are the JSON fields of access.Rules.
+var bucketAccessFields = []string{"owner", "grants", "public", "public_set", "ownership", "policy_written"}
+
+// withPresentAccess returns the restored settings of an S3 bucket with its present access rules. The others go back: a
+// lifecycle rule may be what has deleted the files.
+func withPresentAccess(restored, present []byte) []byte {
+	var then, now map[string]json.RawMessage
+	if json.Unmarshal(present, &now) != nil || slices.Equal(restored, present) {
+		return restored
+	}
+	if json.Unmarshal(restored, &then) != nil || then == nil {
+		then = map[string]json.RawMessage{}
+	}
+	for _, field := range bucketAccessFields {
+		if delete(then, field); now[field] != nil {
+			then[field] = now[field]
+		}
+	}
+	merged, _ := json.Marshal(then) // the values were just parsed
+	return merged
+}
+
+// reconcileDrives deals with the drives that the restored metadata had, former, and that were removed since. One that was
+// given up for dead, but is there and has data of restored files, comes back.
+func (r *rebuild) reconcileDrives(ctx context.Context, s *staged, former []meta.DriveRecord) error {
+	recs, err := s.meta.Drives(ctx)
+	if err != nil {
+		return err
+	}
+	for _, rec := range former {
+		removed := !slices.ContainsFunc(recs, func(o meta.DriveRecord) bool { return o.ID == rec.ID })
+		if !removed || r.visible.byID(rec.ID) == nil {
+			continue
+		}
+		needed, err := holdsLiveData(ctx, s.meta, rec.ID)
+		if err != nil {
+			return err
+		}
+		if !needed {
+			continue
+		}
+		if err := s.meta.DeleteSetting(ctx, "drive.removed."+rec.ID.String()); err != nil {
+			return err
+		}
+		recs = append(recs, rec)
+	}
+	names, tiers := map[string]bool{}, map[string]bool{}
+	for i := range recs {
+		if names[recs[i].Name] { // its replacement has taken the name
+			recs[i].Name += "-" + recs[i].ID.String()
+		}
+		names[recs[i].Name], tiers[recs[i].Tier] = true, true
+	}
+	for _, rec := range former {
+		if tiers[rec.Tier] {
+			continue
+		}
+		used, err := s.meta.UsesTier(ctx, rec.Tier)
+		if err != nil {
+			return err
+		}
+		if tiers[rec.Tier] = true; used {
+			s.Warnings = append(s.Warnings, fmt.Sprintf(
+				"a restored storage policy asks for copies on tier %s, which has no drives any more: change it with 'strake policy set'", rec.Tier))
+		}
+	}
+	return s.meta.PutDrives(ctx, recs...)
+}
+
+func holdsLiveData(ctx context.Context, m *meta.Store, id fsapi.DriveID) (holds bool, err error) {
+	err = m.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
+		holds = s.LiveBytes > 0 && isRecordedOn(&s.Segment, id)
+		return !holds
+	})
+	return holds, err
+}
+
+// compareFiles adds to the plan the files of r.present that s lacks. It first offers each to rescue, unless that is nil.
+func (r *rebuild) compareFiles(ctx context.Context, s *staged, rescue func(meta.Volume, *meta.RemainingFile) bool) error {
+	loss, err := meta.RetainedLostByRestore(ctx, r.present.engine, s.engine)
+	if s.RetainedLost, s.Retained = loss.Count, loss.Names; err != nil {
+		s.Note = uncomparedNote(err)
+	}
+	err = meta.Carry{From: r.present.view, To: s.meta}.ChangedFiles(ctx, func(v meta.Volume, f *meta.RemainingFile) error {
+		list := &s.Dropped
+		if rescue != nil && rescue(v, f) {
+			list = &s.Rescued
+		}
+		list.add(pathOf(f), v.Name)
+		return nil
+	})
+	if errors.Is(err, fsapi.Corrupt) { // damage is a usual reason for a restore, and must not prevent it
+		s.Warnings = append(s.Warnings, "the list of later files is incomplete: "+err.Error())
+		return nil
+	}
+	return err
+}
+
+func pathOf(f *meta.RemainingFile) string { return path.Join("/", path.Join(f.Dirs...), f.Name) }
+
+func uncomparedNote(why error) string {
+	return "files under retention may be missing: the newest metadata cannot be read to compare them: " + why.Error()
+}

@@ -1,0 +1,204 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+
+	"github.com/strakefs/strake/internal/backend/checkpoint"
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/store/drives"
+)
+
+// Every restore takes the same steps. Only the last two change the store:
+//
+//	load     read a state of the metadata into a staging engine
+//	adjust   bring it up to date with the drives and the metadata that it replaces; this completes the Plan
+//	consent  decide whether the Plan may be executed; a dry run ends before this
+//	seal     record in the staged metadata what an undo needs, and what is left to do
+//	commit   make it the store's metadata, atomically
+//	finish   open the store and do what is left; after a crash, the next start does (finish.go)
+
+// procedure holds what differs between the commands that restore metadata.
+type procedure struct {
+	// load fills the empty s.engine, and sets s.end if the source has a position.
+	load func(ctx context.Context, s *staged) error
+	// adjust may change the staged metadata and add to the plan, or refuse it. It may be nil.
+	adjust  func(ctx context.Context, s *staged) error
+	consent consent
+	// install makes the keys of the staged metadata durable in the data directory, before the commit. It may be nil.
+	install func(ctx context.Context) error
+	dryRun  bool
+	// automatic is set if no operator has chosen the state. The drives are then compared with it as at any start.
+	automatic bool
+}
+
+// staged is restored metadata that is not committed yet.
+type staged struct {
+	Plan
+	engine kv.Engine
+	meta   *meta.Store // of engine, once that is loaded
+	from   []drive.Drive
+	end    checkpoint.Restored
+
+	rollback bool        // the operator gives up later changes on purpose
+	undo     *undoRecord // nil: no other history is known, so there is nothing to undo
+	pending  pendingRecord
+}
+
+// replace runs a procedure up to and including the commit. After an error the store is unchanged, unless the commit itself
+// has failed.
+func (r *rebuild) replace(ctx context.Context, p procedure) (out RestoreResult, err error) {
+	t := r.target(p.dryRun)
+	if out, err = r.stage(ctx, t, p); err != nil {
+		return out, err
+	}
+	if p.dryRun {
+		return out, t.drop()
+	}
+	out.Kept, err = t.commit(ctx)
+	return out, err
+}
+
+// stage runs a procedure up to the commit, and leaves t closed. After an error it has dropped t.
+func (r *rebuild) stage(ctx context.Context, t target, p procedure) (RestoreResult, error) {
+	s := &staged{Plan: Plan{Group: r.Config.Group}}
+	err := r.populate(ctx, t, func(e kv.Engine) error {
+		s.engine = e
+		if err := r.plan(ctx, s, p); err != nil || p.dryRun {
+			return err
+		}
+		if err := p.consent.check(&s.Plan); err != nil {
+			return err
+		}
+		return r.seal(ctx, s, p)
+	})
+	out := RestoreResult{Plan: s.Plan, Undoable: s.undo != nil}
+	r.undoable = out.Undoable
+	if err != nil {
+		return out, err
+	}
+	if err := r.closePresent(); err != nil {
+		return out, errors.Join(err, t.drop())
+	}
+	if p.install != nil && !p.dryRun {
+		if err := p.install(ctx); err != nil {
+			return out, errors.Join(err, t.drop())
+		}
+	}
+	return out, nil
+}
+
+// plan loads and adjusts the staged metadata.
+func (r *rebuild) plan(ctx context.Context, s *staged, p procedure) (err error) {
+	if err := p.load(ctx, s); err != nil {
+		return err
+	}
+	if s.end.Stamp != 0 {
+		s.As = s.end.Stamp.Time().UTC()
+	}
+	if s.gap = s.end.Gap; s.gap != nil {
+		s.Gap = s.gap.String()
+		if err := r.problem(s.Gap); err != nil {
+			return err
+		}
+	}
+	if s.meta, err = meta.Open(ctx, s.engine, meta.Options{Clock: r.Clock}); err != nil {
+		return err
+	}
+	if p.adjust == nil {
+		return nil
+	}
+	return p.adjust(ctx, s)
+}
+
+// seal writes into the staged metadata all that must be there from the moment of the commit.
+func (r *rebuild) seal(ctx context.Context, s *staged, p procedure) error {
+	if p.automatic {
+		return s.meta.Sync(ctx)
+	}
+	if r.gap = nil; s.gap != nil && !s.rollback {
+		r.gap = s.gap
+		if err := protectLateData(ctx, s.meta, &r.Node); err != nil {
+			return err
+		}
+	}
+	if !s.rollback && len(s.from) > 0 {
+		if err := markLocalPending(ctx, s.meta); err != nil {
+			return err
+		}
+	}
+	if len(s.Sources) > 0 { // a dump has no position, and gets its fork point when it is first opened
+		if err := r.recordForkPoint(ctx, s); err != nil {
+			return err
+		}
+		if err := r.recordPending(ctx, s); err != nil {
+			return err
+		}
+	}
+	if err := drives.ResetClaims(ctx, s.engine); err != nil {
+		return err
+	}
+	return r.recordUndo(ctx, s)
+}
+
+// logReader is checkpoint.Restore or one of its variants.
+type logReader func(ctx context.Context, from []drive.Drive, storeKey []byte, apply func(kv.Batch) error) (checkpoint.Restored, error)
+
+// loadLog fills s from the copies of the metadata on drives or in backups, and reports the progress.
+func (r *rebuild) loadLog(ctx context.Context, s *staged, from []drive.Drive, read logReader) error {
+	s.from = from
+	for _, d := range from {
+		s.Sources = append(s.Sources, d.Info().Where)
+	}
+	err := drives.Reporting(ctx, r.progress("restore metadata"), func(ctx context.Context, bytes *atomic.Int64) (err error) {
+		s.end, err = read(ctx, drives.Meter(from, bytes), r.Keys.StoreKey(), replayInto(ctx, s.engine))
+		return err
+	})
+	for _, p := range s.end.Problems {
+		r.notify("metadata copies: " + p) // another copy has made up for it, unless there is a gap
+	}
+	if err != nil || !s.end.Unlisted {
+		return err
+	}
+	return r.problem("a drive or backup could not be listed, and may have later changes: when it responds, repeat the restore")
+}
+
+// noteMissing sets s.Missing to the drives that f has not found.
+func (s *staged) noteMissing(ctx context.Context, f *finder) error {
+	recs, err := s.meta.Drives(ctx)
+	for _, rec := range f.missing(recs) {
+		s.Missing = append(s.Missing, rec.Name)
+	}
+	slices.Sort(s.Missing)
+	return err
+}
+
+// replayInto returns the function by which a restore writes each batch to e.
+func replayInto(ctx context.Context, e kv.Engine) func(kv.Batch) error {
+	return func(b kv.Batch) error {
+		_, err := e.Update(ctx, kv.UpdateOptions{}, func(tx kv.Tx) error { return replay(tx, b.Ops) })
+		return err
+	}
+}
+
+// replay applies the operations of a batch to a transaction.
+func replay(tx kv.Tx, ops []kv.Op) error {
+	for _, op := range ops {
+		switch op.Kind {
+		case kv.OpPut:
+			tx.Put(op.Key, op.Value)
+		case kv.OpDelete:
+			tx.Delete(op.Key)
+		case kv.OpAdd:
+			tx.Add(op.Key, op.Delta)
+		default:
+			return fsapi.Errorf(fsapi.Corrupt, "a batch holds an operation of kind %d", op.Kind)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,264 @@
+package recovery
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/checkpoint"
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/keyring"
+	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/store/datadir"
+	"github.com/strakefs/strake/internal/store/drives"
+)
+
+// An undo is a restore of the history that the last restore has abandoned. It abandons the present one in turn, and so can
+// itself be undone.
+
+// undoSetting holds the undoRecord of the last restore that has abandoned a history.
+const undoSetting = "restore.undo"
+
+// undoRecord says where an abandoned history is, as JSON.
+type undoRecord struct {
+	Time time.Time `json:"time"`           // of the restore
+	AsOf time.Time `json:"as_of,omitzero"` // of the state that it has restored
+	// Kept names the directory with the replaced metadata, in the data directory of the node that ran the restore.
+	Kept string `json:"kept,omitempty"`
+	// Epoch is that of the abandoned history's log on the drives; 0: they had none.
+	Epoch uint64 `json:"epoch,string,omitempty"`
+	// Keys is the oldest data key that each volume had. The abandoned history may need it.
+	Keys map[fsapi.VolumeID]fsapi.KeyVersion `json:"keys,omitempty"`
+	// Generation is that of the keyring at the restore.
+	Generation uint64 `json:"generation,string"`
+}
+
+func readUndo(ctx context.Context, m *meta.Store) (rec undoRecord, found bool, err error) {
+	found, err = m.SettingJSON(ctx, undoSetting, "the record of the last restore", &rec)
+	return rec, found, err
+}
+
+// abandon notes in s where the history that it replaces can be found.
+func (r *rebuild) abandon(ctx context.Context, s *staged, from []drive.Drive) error {
+	if r.Config.Engine.Shared() { // the target was empty
+		return nil
+	}
+	rec := undoRecord{AsOf: s.As, Epoch: r.newestHead(ctx, from).Epoch}
+	if s.gap != nil {
+		rec.Epoch = max(rec.Epoch, s.gap.Epoch)
+	}
+	if r.present != nil && r.present.local {
+		rec.Kept = filepath.Base(r.replacedMeta())
+		unserved, err := drives.Unserved(ctx, r.present.meta)
+		if err != nil {
+			return err
+		}
+		last, found, err := readUndo(ctx, r.present.meta)
+		if err != nil {
+			return err
+		}
+		if repeated := unserved && found && !s.pending.Undo && last.AsOf.Equal(s.As); repeated {
+			rec = last // as after Ctrl-C: the undo must lead to the state before the first attempt
+		} else if unserved {
+			rec.Epoch = 0 // the drives never got the present metadata
+		}
+	}
+	if rec.Kept != "" || rec.Epoch != 0 {
+		s.undo = &rec
+	}
+	return nil
+}
+
+// recordUndo stores s.undo. Without one the restore continues its history, whose record stays valid.
+func (r *rebuild) recordUndo(ctx context.Context, s *staged) error {
+	if s.undo == nil {
+		return nil
+	}
+	s.undo.Time, s.undo.Keys = r.Clock.Now().UTC(), map[fsapi.VolumeID]fsapi.KeyVersion{}
+	s.undo.Generation = r.Keys.Generation()
+	for _, v := range r.Keys.Volumes() {
+		if len(v.Versions) > 0 {
+			s.undo.Keys[v.ID] = v.Versions[0].Number
+		}
+	}
+	if err := s.meta.SetBaseline(ctx, isCarried); err != nil {
+		return err
+	}
+	return s.meta.PutSettingJSON(ctx, undoSetting, s.undo)
+}
+
+// undo is one run of MetaRestore with RestoreRequest.Undo.
+type undo struct {
+	*rebuild
+	last undoRecord
+	// returned are the drives that were missing in the last restore, and have the abandoned history.
+	returned []drive.Drive
+}
+
+// beginUndo opens the present metadata, and checks that its last restore can be undone.
+func (r *rebuild) beginUndo(ctx context.Context) (*undo, error) {
+	if err := r.lookAround(ctx, nil); err != nil {
+		return nil, err
+	}
+	if err := r.openPresent(ctx, 0); err != nil {
+		return nil, fsapi.Wrap(fsapi.KindOf(err), err, "read the present metadata")
+	}
+	const instead = "Nothing was changed. To go back to a time that 'strake meta history' lists, use --at"
+	if r.present == nil {
+		return nil, fsapi.Errorf(fsapi.NotExist, "neither %s nor the drives have metadata that records a restore. %s", r.Dir.Path, instead)
+	}
+	last, found, err := readUndo(ctx, r.present.meta)
+	if err != nil {
+		return nil, err
+	}
+	if !found {
+		return nil, fsapi.Errorf(fsapi.NotExist, "there is nothing to undo: this store records no restore that gave up any changes. %s", instead)
+	}
+	for _, v := range r.Keys.Volumes() {
+		if oldest, had := last.Keys[v.ID]; had && len(v.Versions) > 0 && v.Versions[0].Number > oldest {
+			return nil, fsapi.Errorf(fsapi.NotExist, "the restore cannot be undone, because data key %d of volume %d was pruned since. "+
+				"Nothing was changed. A metadata backup from before the restore has that key: use it with --from", oldest, v.ID)
+		}
+	}
+	return &undo{rebuild: r, last: last}, r.lookAround(ctx, r.present.meta)
+}
+
+// interrupted reports whether the present metadata is the result of an undo that did not finish. Repeating that command
+// must finish it, and not undo it.
+func (u *undo) interrupted(ctx context.Context) (bool, error) {
+	pending, found, err := readPending(ctx, u.present.meta)
+	if err != nil || !found || !pending.Undo || !u.present.local {
+		return false, err
+	}
+	u.pending = pending
+	return true, nil
+}
+
+// load implements procedure.load. It prefers the replaced directory, since the log on the drives lacks the last seconds
+// before a crash.
+func (u *undo) load(ctx context.Context, s *staged) error {
+	s.rollback, s.pending.Undo = true, true
+	if u.last.Kept != "" {
+		dir := filepath.Join(u.Dir.Path, filepath.Base(u.last.Kept))
+		kept, err := u.openDirectory(ctx, dir)
+		if err == nil {
+			s.Sources, s.from, s.end.Stamp = []string{dir}, u.finder.drives(), kept.stamp
+			err = copyKeys(ctx, kept.view, s.engine)
+			return errors.Join(err, kept.close())
+		}
+		if u.last.Epoch == 0 {
+			return fsapi.Errorf(fsapi.KindOf(err), "%w, and the drives have no copy of it. Put that directory back, or choose a time with --at", err)
+		}
+		u.notify(fmt.Sprintf("reading the previous metadata from the drives: %v", err))
+	} else {
+		u.returned = slices.DeleteFunc(u.visible.drives(), func(d drive.Drive) bool { return !u.present.preserves(d) })
+	}
+	if len(u.returned) > 0 {
+		return u.loadLog(ctx, s, u.returned, checkpoint.Restore)
+	}
+	err := u.loadLog(ctx, s, slices.Concat(u.backups, u.visible.drives()),
+		func(ctx context.Context, from []drive.Drive, key []byte, apply func(kv.Batch) error) (checkpoint.Restored, error) {
+			return checkpoint.RestoreEpoch(ctx, from, key, u.last.Epoch, apply)
+		})
+	return fsapi.Wrap(fsapi.KindOf(err), err, "read the metadata from before the restore of "+u.last.Time.Format(time.RFC3339))
+}
+
+// adjust implements procedure.adjust.
+func (u *undo) adjust(ctx context.Context, s *staged) error {
+	if err := u.lookAround(ctx, s.meta); err != nil {
+		return err
+	}
+	if err := u.refuseOtherKeys(ctx, s); err != nil {
+		return err
+	}
+	selected := func(setting string) bool { // a returned drive is no longer the one with another history
+		return isCarried(setting) && !slices.ContainsFunc(u.returned, func(d drive.Drive) bool { return setting == "drive.generation."+d.Info().ID.String() })
+	}
+	if err := u.carry(ctx, s, selected, true); err != nil {
+		return err
+	}
+	copies := &lateFiles{meta: s.meta, dir: "before-undo-" + datadir.Timestamp(u.Clock.Now())}
+	err := u.compareFiles(ctx, s, func(v meta.Volume, f *meta.RemainingFile) bool {
+		if !f.Ctime.After(u.last.Time) { // the restore has brought it back, and nobody has changed it since
+			return false
+		}
+		err := u.rescue(ctx, copies, v, f)
+		if err != nil && len(s.Warnings) < drives.MaxFilesInMessage {
+			s.Warnings = append(s.Warnings, fmt.Sprintf("%q cannot be copied to lost+found (%v): a second undo brings it back", pathOf(f), err))
+		}
+		return err == nil
+	})
+	if err != nil {
+		return err
+	}
+	if s.Rescued.Count > 0 {
+		s.RescuedTo = "/lost+found/" + copies.dir
+	}
+	return u.abandon(ctx, s, u.finder.drives())
+}
+
+// refuseOtherKeys fails if the history on returned drives has data keys that the present keyring lacks. The two histories
+// may then use one number for different keys, and cannot share their data.
+func (u *undo) refuseOtherKeys(ctx context.Context, s *staged) error {
+	if len(u.returned) == 0 {
+		return nil
+	}
+	data, err := newestKeyring(ctx, u.returned)
+	if err != nil {
+		return err
+	}
+	generation, err := keyring.Generation(data)
+	if err != nil || generation <= u.last.Generation {
+		return err
+	}
+	return fsapi.Errorf(fsapi.Conflict, "the keyring on %s was changed after the state that the recovery has restored, so the two cannot be merged. "+
+		"Nothing was changed. Copy the drive's files out as 'strake status' shows", strings.Join(s.Sources, ", "))
+}
+
+// rescue copies a present file into the staged lost+found. The copy shares its content.
+func (u *undo) rescue(ctx context.Context, copies *lateFiles, v meta.Volume, f *meta.RemainingFile) error {
+	c := meta.Carry{From: u.present.view, To: copies.meta}
+	err := c.Volume(ctx, v)
+	if errors.Is(err, fsapi.Exist) {
+		v.Name = fmt.Sprint("recovered-", v.ID)
+		err = c.Volume(ctx, v)
+	}
+	if err != nil {
+		return err
+	}
+	if err := c.Content(ctx, f); err != nil {
+		return err
+	}
+	return copies.restore(ctx, u.present.view, f)
+}
+
+// copyBatchBytes bounds a transaction of copyKeys.
+const copyBatchBytes = 1 << 20
+
+// copyKeys fills an empty engine.
+func copyKeys(ctx context.Context, from kv.Reader, to kv.Engine) error {
+	apply, batch, size := replayInto(ctx, to), kv.Batch{}, 0
+	err := from.Scan([]byte{0}, nil, func(k, v []byte) (bool, error) {
+		op := kv.Op{Kind: kv.OpPut, Key: bytes.Clone(k), Value: bytes.Clone(v)}
+		if meta.IsCounter(k) {
+			op = kv.Op{Kind: kv.OpAdd, Key: op.Key, Delta: kv.DecodeCounter(v)}
+		}
+		if batch.Ops, size = append(batch.Ops, op), size+len(k)+len(v); size < copyBatchBytes {
+			return true, nil
+		}
+		err := apply(batch)
+		batch.Ops, size = nil, 0
+		return true, err
+	})
+	if err != nil {
+		return err
+	}
+	return apply(batch)
+}
