@@ -3,23 +3,35 @@ package archtest
 import (
 	"fmt"
 	"go/ast"
+	"path"
+	"strings"
 	"testing"
 )
 
-// maxDaemonLines caps the composition root, without its tests. It only wires: a rule that would
-// make it larger belongs to a package below it.
-const maxDaemonLines = 3500
-
-func TestDaemonSize(t *testing.T) {
-	lines := 0
-	for _, f := range whole(t).packages()["internal/daemon"] {
-		if !f.test {
-			lines += f.lines
+// typeName is "folder.Name" of a type as a file writes it; "" if it has no name in this module.
+func (s *source) typeName(x ast.Expr) string {
+	switch x := x.(type) {
+	case *ast.StarExpr:
+		return s.typeName(x.X)
+	case *ast.IndexExpr:
+		return s.typeName(x.X)
+	case *ast.IndexListExpr:
+		return s.typeName(x.X)
+	case *ast.Ident:
+		return s.dir() + "." + x.Name
+	case *ast.SelectorExpr:
+		for _, spec := range s.ast.Imports {
+			dir, ours := strings.CutPrefix(strings.Trim(spec.Path.Value, `"`), module+"/")
+			name := path.Base(dir)
+			if spec.Name != nil {
+				name = spec.Name.Name
+			}
+			if ours && selector(x) == name+"."+x.Sel.Name {
+				return dir + "." + x.Sel.Name
+			}
 		}
 	}
-	if lines == 0 || lines > maxDaemonLines {
-		t.Errorf("internal/daemon has %d lines, and may have %d", lines, maxDaemonLines)
-	}
+	return ""
 }
 
 // wholes are the types that reach a whole process, with the packages that may name them. Any

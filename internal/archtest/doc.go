@@ -1,7 +1,6 @@
 // Package archtest holds tests over the source tree itself: imports point one
 // way, dependencies are listed, packages and exported names are documented,
-// files stay readable, there is no hidden state, and nothing of the machine it
-// was written on is in it.
+// there is no hidden state, and nothing of the machine it was written on is in it.
 //
 // Each test file states its rules, and lists their exceptions with a reason.
 //

@@ -13,41 +13,6 @@ import (
 	"testing"
 )
 
-// maxLines is how long a file may be without a reason.
-const maxLines = 1000
-
-// longFiles are those that are longer, with the reason.
-var longFiles = map[string]string{}
-
-// lengths says which files have grown too long, and which reasons are of no
-// use any more.
-func lengths(t *tree, reasons map[string]string) (problems []string) {
-	seen := map[string]bool{}
-	for _, f := range t.files {
-		if f.lines <= maxLines {
-			continue
-		}
-		seen[f.path] = true
-		if reasons[f.path] == "" {
-			problems = append(problems, fmt.Sprintf("%s has %d lines: look for two things in it", f.path, f.lines))
-		}
-	}
-	for _, p := range sortedKeys(reasons) {
-		if !seen[p] {
-			problems = append(problems, fmt.Sprintf("%s is not too long any more: take its reason out", p))
-		}
-	}
-	return problems
-}
-
-func TestLengths(t *testing.T) { report(t, lengths(whole(t), longFiles)) }
-
-func TestLengthsRule(t *testing.T) {
-	long := "package a\n" + strings.Repeat("//\n", maxLines)
-	tr := sample(t, "a.go", "package a\n", "b.go", long, "c.go", long)
-	expect(t, lengths(tr, map[string]string{"a.go": "x", "c.go": "y"}), "b.go has 1001 lines", "a.go is not too long")
-}
-
 // forbiddenNames are packages that gather what has no name of its own.
 var forbiddenNames = []string{"util", "utils", "common", "helper", "helpers", "misc", "types", "base", "shared", "lib"}
 

@@ -17,10 +17,9 @@ const module = "github.com/strakefs/strake"
 
 // source is one parsed Go file.
 type source struct {
-	path  string // from the root of the module, with slashes
-	test  bool
-	lines int
-	ast   *ast.File
+	path string // from the root of the module, with slashes
+	test bool
+	ast  *ast.File
 }
 
 func (s *source) dir() string { return path.Dir(s.path) }
@@ -38,7 +37,7 @@ func (t *tree) add(name string, text []byte) error {
 	}
 	t.files = append(t.files, &source{
 		path: name, test: strings.HasSuffix(name, "_test.go"),
-		lines: strings.Count(string(text), "\n"), ast: f,
+		ast: f,
 	})
 	return nil
 }
