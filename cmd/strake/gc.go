@@ -12,7 +12,7 @@ import (
 type gcCmd struct {
 	inGroup
 	Now        bool `help:"Do not wait for gc.delay before deleting, and defragment files first."`
-	Unreadable bool `help:"Also delete dead or unrecorded segments that are too damaged to list their contents, after checking that no metadata refers to them."`
+	Unreadable bool `help:"Also delete dead or unrecorded segments that are too damaged to list their contents, after checking that no metadata refers to them. What can still be read of an unrecorded one goes to lost+found."`
 	Surplus    bool `help:"End the grace period of the copies that a changed policy no longer asks for. They are removed in the background."`
 	TakeOver   bool `help:"With --now, on a store whose bucket was full when this server started: confirm that no other server of the store runs."`
 	yesFlag
@@ -33,6 +33,9 @@ func (c *gcCmd) Run(g *globals) error {
 			r.Packed, r.Swept, r.Compacted, r.Condemned, r.Deleted, r.Orphans)
 		if r.Unreadable > 0 {
 			fmt.Fprintf(w, "%d of them could not be read\n", r.Unreadable)
+		}
+		if r.QuarantinedBytes > 0 {
+			fmt.Fprintln(w, quarantineSummary(&api.Quarantine{Bytes: r.QuarantinedBytes}))
 		}
 		for _, k := range r.SkipReasons {
 			inert.Fprintf(w, "kept: %s\n", k)

@@ -172,6 +172,9 @@ func printStatus(w io.Writer, s api.Status) {
 	}
 	printRisks(w, &s)
 	printSurplus(w, s.Surplus)
+	if s.Quarantine != nil {
+		fmt.Fprintln(w, "quarantine:", quarantineSummary(s.Quarantine))
+	}
 	printReminders(w, &s)
 	fmt.Fprintf(w, "\nstrake %s, up since %s\ndata   %s\n", s.Version, when(s.Started), s.DataDir)
 	if s.StorageNode != nil {

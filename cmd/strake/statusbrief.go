@@ -73,6 +73,9 @@ func printBrief(g *globals, w io.Writer, prefix string, s *api.Status) {
 		first := slices.MinFunc(s.Surplus, func(a, b api.Surplus) int { return a.Until.Compare(b.Until) })
 		printField(w, "surplus", "copies that no policy asks for are removed after "+when(first.Until))
 	}
+	if s.Quarantine != nil {
+		printField(w, "kept", quarantineSummary(s.Quarantine))
+	}
 	if prefix == "" { // a connected computer has already printed its own mount and address
 		printField(w, "open", joinSome(" or ", s.Mount, strings.Join(s.URLs[:min(1, len(s.URLs))], "")))
 	}

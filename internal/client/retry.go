@@ -204,7 +204,8 @@ func idempotent(method, path string) bool {
 	case apiv1.InviteNode.Path, apiv1.SetVoters.Path, apiv1.SetLearners.Path, apiv1.AutomateCluster.Path, apiv1.SetOneCopy.Path,
 		apiv1.CordonNode.Path, apiv1.DrainNode.Path, apiv1.UncordonNode.Path, apiv1.FindNodes.Path, apiv1.CommandOutcome.Path,
 		apiv1.SetConfig.Path, apiv1.SetNetwork.Path, apiv1.SetPolicy.Path, apiv1.SetQuota.Path, apiv1.AcceptClock.Path,
-		apiv1.Flush.Path, apiv1.Fsck.Path, apiv1.RunDrill.Path, apiv1.Warmup.Path, apiv1.Evict.Path, apiv1.GC.Path, apiv1.Quiesce.Path:
+		apiv1.Flush.Path, apiv1.Fsck.Path, apiv1.RunDrill.Path, apiv1.Warmup.Path, apiv1.Evict.Path, apiv1.GC.Path, apiv1.Quiesce.Path,
+		apiv1.RestoreQuarantine.Path, apiv1.ReleaseQuarantine.Path:
 		return true
 	}
 	if strings.HasPrefix(path+"/", apiv1.FindByPost.Root()+"/") { // a POST only for the length of its parameters

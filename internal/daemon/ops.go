@@ -130,7 +130,7 @@ func (s *server) checker() *health.Checker {
 			Meta: st.Meta, Drives: st.Drives, Volumes: st.Volumes, Backups: st.Backups, Jobs: k.admin.Jobs,
 		},
 		Others: func(ctx context.Context) ([]problem.Problem, error) {
-			own := slices.Concat(health.FullVolumes(ctx, st.Drives, st.Volumes, s.cfg.MemorySizes().Segment, s.term != nil),
+			own := slices.Concat(health.FullVolumes(ctx, st.Drives, st.Volumes, st.Upkeep, s.cfg.MemorySizes().Segment, s.term != nil),
 				st.Volumes.HiddenProblems(ctx), k.drills.Problems())
 			sites, err := k.sites.Problems(ctx)
 			if err != nil {

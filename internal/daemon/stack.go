@@ -125,7 +125,6 @@ func (s *stack) open(ctx context.Context, mode datadir.Mode) error {
 		s.store.OpenMeta,
 		s.openNodes, // before the drives, which may be on other nodes
 		func(ctx context.Context, mode datadir.Mode) error { return s.store.OpenData(ctx, mode, s.nodes) },
-		func(ctx context.Context, _ datadir.Mode) error { return recovery.AdoptAccepted(ctx, s.store) },
 		s.store.OpenVolumes,
 		func(ctx context.Context, mode datadir.Mode) error {
 			if mode != datadir.OpenExisting { // the restore itself opens the store as a tool

@@ -130,9 +130,10 @@ type Store struct {
 	Tokens  *tokens.Table
 	Shares  *tokens.Shares
 
-	o        Options
-	heat     *heat.Table
-	openedAt clock.Stamp // of the embedded metadata, before this process changed it
+	o         Options
+	heat      *heat.Table
+	openedSeq kv.Seq      // the last batch before this process
+	openedAt  clock.Stamp // of the embedded metadata, before this process changed it
 
 	takeOverDue bool // a full bucket has put off Node.TakeOver; owned by FlushLog
 
@@ -178,6 +179,7 @@ func (n *Store) OpenMeta(ctx context.Context, mode datadir.Mode) (err error) {
 	if err := n.openEngine(ctx, mode); err != nil {
 		return err
 	}
+	n.openedSeq = n.Engine.LastSeq()
 	if err := n.noteStamp(); err != nil {
 		return err
 	}
@@ -277,6 +279,7 @@ func (n *Store) OpenData(ctx context.Context, mode datadir.Mode, nodes drives.No
 		ShardBufferBytes: n.Config.Buffer(blob.DefaultShardBufferBytes, 16<<20), ErasureBytes: n.Config.Buffer(erasure.DefaultMemory, 4<<20),
 		Clock: n.Clock, Log: n.Log, AwaitDrive: n.Drives.AwaitArrival, OnBadPart: n.noteBadCopy, IsDamaged: n.Damage.Has,
 		MayReturn: drives.MayReturn(n.Drives), Heat: n.heat, OnTierFull: n.onTierFull, JournalFull: n.Space.JournalFull,
+		DurableSeq: func() uint64 { return uint64(n.Engine.DurableSeq()) },
 		AdmitWrite: func(ctx context.Context) error { return n.Upkeep.AdmitWrite(ctx) },
 		StagingCopy: func(want []fsapi.CopySpec, plain int64) (fsapi.CopySpec, bool) {
 			return n.Upkeep.Uploads.StagingCopy(want, plain)
@@ -372,7 +375,13 @@ func (n *Store) OpenVolumes(ctx context.Context, mode datadir.Mode) error {
 	if n.Shares, err = tokens.OpenShares(ctx, n.Tokens, n.Volumes.Feed()); err != nil {
 		return err
 	}
-	return n.Volumes.Open(ctx, mode)
+	if err := n.Volumes.Open(ctx, mode); err != nil {
+		return err
+	}
+	if mode == datadir.OpenOrCreate && !n.Drives.Guard.ReadOnly() {
+		n.beginRun(ctx)
+	}
+	return nil
 }
 
 // Start prepares the metadata backups and begins the background context, which only Close ends.

@@ -15,7 +15,7 @@ import (
 
 // FillCopy writes the missing parts of a wanted copy to drives that store no part of it and are not in avoid. It
 // returns only the new parts, possibly together with an error if some are still missing. It records nothing: the caller
-// must record the parts or remove them with RemovePart.
+// must record the parts or remove them with a Deleter.
 func (pi *partIO) FillCopy(ctx context.Context, seg *fsapi.Segment, spec fsapi.CopySpec, avoid []fsapi.DriveID) (fsapi.Placement, error) {
 	c := seg.FindCopy(spec)
 	if c == nil {
@@ -194,21 +194,6 @@ func (pi *partIO) ChooseNewDrive(ctx context.Context, seg *fsapi.Segment, c *fsa
 		return nil, err
 	}
 	return ds[0], nil
-}
-
-// RemovePart deletes the n-th replica or shard of a copy from its drive. A missing blob is not an error.
-func (pi *partIO) RemovePart(ctx context.Context, id fsapi.SegmentID, c *fsapi.Placement, n int) error {
-	d, err := pi.o.Drives.Drive(c.Drives[n])
-	if err == nil {
-		err = d.Delete(ctx, PartName(id, c, n))
-	}
-	if set, ok := pi.o.Drives.(*DriveSet); ok {
-		set.noteRemoval(c.Drives[n])
-	}
-	if errors.Is(err, fsapi.NotExist) && d != nil {
-		return nil
-	}
-	return err
 }
 
 // PartName returns the blob name of the n-th replica or shard of a copy.

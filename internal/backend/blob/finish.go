@@ -225,9 +225,7 @@ func (b *Batch) resealItems(from, to *segWriter) {
 func (b *Batch) discardSegment(ctx context.Context, w *segWriter) {
 	for i, r := range w.parts {
 		if r != nil && r.err == nil {
-			if err := r.d.Delete(ctx, blobName(w.id, w.target.spec.K > 0, i)); err != nil && !errors.Is(err, fsapi.NotExist) {
-				b.store.o.Log.Info("cannot delete an unrecorded replica; the orphan sweep will remove it", "segment", w.id, "err", err)
-			}
+			b.store.DeleteAbandoned(ctx, w.id, PartBlob{Drive: r.d.Info().ID, IsShard: w.target.spec.K > 0, Index: i})
 		}
 	}
 }

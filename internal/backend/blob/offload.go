@@ -76,7 +76,7 @@ func (o *Offload) Discard(s *Store) {
 			defer cancel()
 			defer time.AfterFunc(discardTimeout, cancel).Stop() // a deadline would count as a failure of the drive
 			for _, id := range o.Segments {
-				_ = d.Delete(ctx, blobName(id, o.Copy.K > 0, i)) // most do not exist, and the orphan sweep removes the rest
+				s.DeleteAbandoned(ctx, id, PartBlob{Drive: d.Info().ID, IsShard: o.Copy.K > 0, Index: i}) // most do not exist
 			}
 		})
 	}

@@ -11,14 +11,16 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// segmentIDs generates segment ids from a timestamp and 79 random bits. An id is never reused (immutable segments, D3):
-// it determines the segment's key. The lowest bit marks journal ids. Safe for concurrent use.
+// segmentIDs generates segment ids from a timestamp, the position of the metadata log and random bits (FORMAT.md). An id is
+// never reused (immutable segments, D3): it determines the segment's key. The lowest bit marks journal ids. Safe for
+// concurrent use.
 type segmentIDs struct {
-	clock    clock.Clock
-	mu       sync.Mutex
-	rand     io.Reader                     // guarded by mu
-	issuedAt map[fsapi.SegmentID]time.Time // the newest maxRecentIDs non-journal ids; guarded by mu
-	order    []fsapi.SegmentID             // keys of issuedAt, oldest first; guarded by mu
+	clock      clock.Clock
+	durableSeq func() uint64 // Options.DurableSeq
+	mu         sync.Mutex
+	rand       io.Reader                     // guarded by mu
+	issuedAt   map[fsapi.SegmentID]time.Time // the newest maxRecentIDs non-journal ids; guarded by mu
+	order      []fsapi.SegmentID             // keys of issuedAt, oldest first; guarded by mu
 }
 
 // maxRecentIDs is far more than the number of segments that can be in flight.
@@ -39,10 +41,24 @@ func (d *segmentIDs) next(journal bool) (fsapi.SegmentID, error) {
 	id[15] &^= 1
 	if journal {
 		id[15] |= 1
-	} else {
-		d.remember(id)
+		return id, nil
 	}
+	if d.durableSeq != nil {
+		binary.BigEndian.PutUint64(b[:], d.durableSeq())
+		copy(id[6:9], b[5:])
+	}
+	d.remember(id)
 	return id, nil
+}
+
+// BatchesAhead returns how far the durable metadata was beyond the batch seq when an id was issued; negative: it was before
+// it. An id has only the low 24 bits of that position, so known is false beyond about a million batches. Ids from before
+// 0.25.0 have random bits there.
+func BatchesAhead(id fsapi.SegmentID, seq uint64) (ahead int, known bool) {
+	const bits, window = 24, 1 << 20
+	position := uint32(id[6])<<16 | uint32(id[7])<<8 | uint32(id[8])
+	ahead = int(int32((position-uint32(seq))<<(32-bits)) >> (32 - bits)) // serial number arithmetic (RFC 1982)
+	return ahead, -window < ahead && ahead < window
 }
 
 func (d *segmentIDs) remember(id fsapi.SegmentID) {

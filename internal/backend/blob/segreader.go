@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"math"
 
 	"github.com/strakefs/strake/internal/backend/blob/frame"
@@ -141,6 +142,9 @@ func (r *SegmentReader) openDirectory(ctx context.Context, aad []byte) error {
 	}
 	plain, err := key.OpenBytes(nil, 0, aad, sealed)
 	if err != nil {
+		if owner := r.checkOwner(ctx); owner != nil {
+			err = fsapi.Errorf(fsapi.KindOf(err), "%w: %w", err, owner)
+		}
 		return fsapi.Wrap(fsapi.KindOf(err), err, "open the segment directory")
 	}
 	entries, err := segment.ParseDirectory(plain, r.foot.Frames, int64(r.foot.DirOffset))
@@ -152,6 +156,38 @@ func (r *SegmentReader) openDirectory(ctx context.Context, aad []byte) error {
 		r.dir[i] = DirEntry{e.Chunk, e.Offset, e.Length, e.Len, e.Ino, e.FileOff, r.head.Volume}
 	}
 	return nil
+}
+
+// ErrForeign says that a segment is well-formed, but that no key of this store opens its directory or its first frame. It
+// most likely belongs to another store.
+var ErrForeign = errors.New("no key of this store opens it")
+
+// ErrMaybeForeign is ErrForeign for a segment whose frames are unencrypted, like those of this store's volume with its number.
+// It may as well be this store's, with a damaged directory.
+var ErrMaybeForeign = fmt.Errorf("%w, and its frames are not encrypted", ErrForeign)
+
+// checkOwner tells damage from another store's key, for a segment whose directory does not open. It returns ErrForeign,
+// ErrMaybeForeign, the drive's error, or nil for a segment of this store.
+func (r *SegmentReader) checkOwner(ctx context.Context) error {
+	var b [frame.HeaderSize]byte
+	if err := r.src.readAt(ctx, segment.HeaderSize, b[:]); err != nil {
+		return err
+	}
+	h, err := frame.Parse(b[:])
+	if err != nil {
+		return ErrForeign
+	}
+	if h.Cipher == fsapi.CipherNone {
+		if _, own, err := r.keys.Current(h.Volume); err == nil && own == fsapi.CipherNone {
+			return ErrMaybeForeign
+		}
+		return ErrForeign
+	}
+	_, err = r.readFrame(ctx, DirEntry{Chunk: h.Chunk, Offset: segment.HeaderSize, Length: uint32(h.Size()), Len: h.Len}, &frameBuffers{})
+	if errors.Is(err, fsapi.Corrupt) || errors.Is(err, ErrNoKey) {
+		return ErrForeign
+	}
+	return err
 }
 
 // Header returns the segment's header.

@@ -56,6 +56,9 @@ type Options struct {
 	Rand  io.Reader    // crypto/rand.Reader
 	Log   *slog.Logger // discards
 
+	// DurableSeq, if set, returns the number of the metadata's last durable batch: see BatchesAhead. It must not block.
+	DurableSeq func() uint64
+
 	// BlockFrames, if set, reports whether new frames may be divided into blocks, which releases before 0.20 cannot read.
 	// It is asked once for each batch, and must not block.
 	BlockFrames func() bool
@@ -196,6 +199,7 @@ func New(o Options) (*Store, error) {
 		hashers: make(map[fsapi.VolumeID]*hasher), cutters: make(map[cutterName]*chunker.Cutter),
 	}
 	s.ids.clock, s.ids.rand, s.ids.issuedAt = o.Clock, o.Rand, make(map[fsapi.SegmentID]time.Time)
+	s.ids.durableSeq = o.DurableSeq
 	s.journal.ids, s.journal.grew, s.dispatch = &s.ids, make(chan struct{}, 1), newDispatcher(&s.o)
 	s.cache, s.hedger = cache.New(o.CacheBytes, s.pool), newHedger(&s.o)
 	s.openedAt, s.wasted = o.Clock.Now(), &wastedDownloads{}

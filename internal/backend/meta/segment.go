@@ -171,8 +171,8 @@ func (s *Store) changeSegment(ctx context.Context, id fsapi.SegmentID, fn func(w
 	})
 }
 
-// DropSegment deletes a segment's record. It returns fsapi.Busy unless the segment is condemned, has no live bytes, and
-// none of chunks (the contents of the segment) still points to it.
+// DropSegment deletes a segment's record, and leaves a tombstone unless the segment is quarantined. It returns fsapi.Busy
+// unless the segment is condemned, has no live bytes, and none of chunks (the contents of the segment) still points to it.
 func (s *Store) DropSegment(ctx context.Context, id fsapi.SegmentID, chunks []fsapi.ChunkID) error {
 	return s.updateSegments(ctx, func(w kv.Tx) ([]SegmentChange, error) {
 		seg, err := getSegment(w, id)
@@ -200,6 +200,13 @@ func (s *Store) DropSegment(ctx context.Context, id fsapi.SegmentID, chunks []fs
 			if ok && c.Loc.Segment == id {
 				return nil, fsapi.Errorf(fsapi.Busy, "chunk %s still lies in segment %s", c.ID, id)
 			}
+		}
+		_, quarantined, err := w.Get(quarantineKey(id))
+		if err != nil {
+			return nil, err
+		}
+		if !quarantined {
+			w.Put(segmentTombstoneKey(id), nil)
 		}
 		w.Delete(segmentKey(nil, tabSegment, id))
 		w.Delete(segmentKey(nil, tabPending, id))

@@ -476,6 +476,8 @@ type GCReport struct {
 	Deleted    int64 `json:"deleted_segments"`
 	FreedBytes int64 `json:"freed_bytes"`
 	Orphans    int64 `json:"orphan_files"`
+	// QuarantinedBytes is the space that stays in quarantine.
+	QuarantinedBytes int64 `json:"quarantined_bytes,omitempty"`
 	// Unreadable counts the deleted files whose content could not be listed.
 	Unreadable  int64    `json:"unreadable_files"`
 	SkipReasons []string `json:"kept"` // skipped or postponed deletions, with reasons

@@ -22,6 +22,8 @@ type Status struct {
 	Volumes  []Volume `json:"volumes"`
 	Drives   []Drive  `json:"drives"`
 	Metadata Metadata `json:"metadata"`
+	// Quarantine is set if unused data is kept, or would be.
+	Quarantine *Quarantine `json:"quarantine,omitempty"`
 	// Surplus lists the copies that are kept for a grace period after a change of policy.
 	Surplus []Surplus `json:"surplus,omitempty"`
 	// Following is set if the server is a read-only follower.

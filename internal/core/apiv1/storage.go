@@ -78,6 +78,13 @@ var (
 		"Change how many bytes per second all jobs may read, until the next start.")}
 )
 
+// The quarantine: data on the drives that no file uses, and that is not known to be dead.
+var (
+	ListQuarantine    = JSON[api.Empty, api.Quarantine]{get("/v1/admin/quarantine", "Search the drives, and sum up the quarantined data.")}
+	RestoreQuarantine = JSON[api.Empty, api.QuarantineReport]{post("/v1/admin/quarantine/restore", "Put the quarantined content into lost+found.")}
+	ReleaseQuarantine = JSON[api.QuarantineRelease, api.QuarantineReport]{post("/v1/admin/quarantine/release", "Delete the quarantined data now.")}
+)
+
 // Maintenance, checks and backups. Quiesce exists for tests, and may change in any release.
 var (
 	Flush = JSON[api.Empty, api.Empty]{post("/v1/admin/flush",

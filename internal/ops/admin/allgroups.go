@@ -104,6 +104,7 @@ func (h *AllGroups) gc(ctx context.Context, req api.GC) (api.GCReport, error) {
 		out.Packed, out.Swept, out.Compacted = out.Packed+r.Packed, out.Swept+r.Swept, out.Compacted+r.Compacted
 		out.Condemned, out.Deleted, out.FreedBytes = out.Condemned+r.Condemned, out.Deleted+r.Deleted, out.FreedBytes+r.FreedBytes
 		out.Orphans, out.Unreadable = out.Orphans+r.Orphans, out.Unreadable+r.Unreadable
+		out.QuarantinedBytes += r.QuarantinedBytes
 		for _, why := range r.SkipReasons {
 			out.SkipReasons = append(out.SkipReasons, fmt.Sprintf("group %d: %s", a.Group, why))
 		}

@@ -106,6 +106,9 @@ func (h *Metadata) GC(ctx context.Context, req api.GC) (api.GCReport, error) {
 	out.Condemned, out.Deleted = int64(r.Collect.Condemned), int64(r.Collect.Deleted)
 	out.FreedBytes, out.Orphans = r.Collect.Bytes+r.Orphans.Bytes, int64(r.Orphans.Deleted)
 	out.Unreadable = int64(r.Orphans.Unreadable)
+	if q, err := h.quarantine(ctx); err == nil {
+		out.QuarantinedBytes = q.Bytes
+	}
 	for _, d := range append(packed.Bad, r.Skipped()...) {
 		out.SkipReasons = append(out.SkipReasons, d.String())
 	}

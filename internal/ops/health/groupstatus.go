@@ -41,6 +41,7 @@ func (n *Status) addGroups(ctx context.Context, out *api.Status) {
 		}
 	}
 	out.Surplus, _ = n.AllGroups.Surplus(ctx, groups) // status must work on damaged metadata
+	out.Quarantine = n.AllGroups.Quarantine(ctx, groups)
 	out.Drives = n.AllGroups.AddParts(ctx, out.Drives, lists)
 	if out.Health = health(out); lost {
 		out.Health = api.HealthLost

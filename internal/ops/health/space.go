@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/space"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -57,7 +58,7 @@ func volumeSpaces(ctx context.Context, ds *drives.Table, table *volumes.Table) (
 
 // FullVolumes reports the volumes that have no room for another segment. segment is in bytes. failover says that the
 // leader can change, so that GC cannot be hurried.
-func FullVolumes(ctx context.Context, ds *drives.Table, table *volumes.Table, segment int64, failover bool) (out []problem.Problem) {
+func FullVolumes(ctx context.Context, ds *drives.Table, table *volumes.Table, u *upkeep.Upkeep, segment int64, failover bool) (out []problem.Problem) {
 	for _, r := range volumeSpaces(ctx, ds, table) {
 		name := r.v.Name()
 		if r.err != nil {
@@ -86,6 +87,7 @@ func FullVolumes(ctx context.Context, ds *drives.Table, table *volumes.Table, se
 		if len(commands) > 0 {
 			todo = "Lower the reserve with " + strings.Join(commands, " and ") + ". Or add a disk, or " + what
 		}
+		todo += quarantineAdvice(ctx, u)
 		if len(r.copies) > 1 && !r.copies[0].Evictable {
 			todo += " If the slower drives have room, 'strake setup' can keep only recent files on the disks."
 		}
@@ -95,6 +97,24 @@ func FullVolumes(ctx context.Context, ds *drives.Table, table *volumes.Table, se
 			WithText("Volume %s is nearly full: there is room for only %s of new files.%s", name, left, why).WithAdvice("%s", todo))
 	}
 	return out
+}
+
+// quarantineAdvice returns a sentence about the space that the quarantine takes, after a blank, or "".
+func quarantineAdvice(ctx context.Context, u *upkeep.Upkeep) string {
+	use, _ := u.QuarantineUse(ctx) // the problem matters more than this detail
+	var bytes int64
+	for _, g := range use.Groups {
+		for _, n := range g.Bytes {
+			bytes += n
+		}
+	}
+	switch {
+	case bytes > 0:
+		return fmt.Sprintf(" %s are in quarantine: 'strake quarantine list' shows why, and 'strake quarantine release' frees them.", units.FormatSize(bytes))
+	case !use.HoldUntil.IsZero():
+		return " Deleting files from before the last rollback or recovery frees no space until you run 'strake quarantine release'."
+	}
+	return ""
 }
 
 // freeSpaceAdvice returns the steps that free space in a volume, as the end of a sentence. It mentions the

@@ -287,6 +287,11 @@ func (m *Manager) claimHook(rec meta.DriveRecord, mine identity.Incarnation, tak
 		if err := m.Table.Guard.admit(ctx, rec, found, takeOver || restored); err != nil {
 			return err
 		}
+		if takeOver {
+			if err := m.Table.Guard.noteTakeOver(ctx, rec.ID, found); err != nil {
+				return err
+			}
+		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		return c.put(ctx, rec.ID, claimRecord{Now: incarnationText(mine), Was: incarnationText(found.Incarnation)})

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
-	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/identity"
@@ -22,12 +21,6 @@ import (
 // A drive that returns after a recovery with newer metadata is preserved: it is opened read-only and
 // without a claim, so that its metadata, keyring and segments stay as they are (D17, D22). Unlike a
 // hold, this leaves the store writable: the operator chose its history, and copies files into it.
-
-// Unadopted is the value of an upkeep.UnadoptedSetting, stored as JSON.
-type Unadopted struct {
-	Dismissed bool `json:"dismissed,omitempty"` // the drive's other history was given up
-	Pending   bool `json:"pending,omitempty"`   // a recovery has yet to finish adopting the drive's segments
-}
 
 // Preserved reports whether a drive is left unchanged because it has newer metadata than the store
 // was recovered from. It does no I/O.
@@ -69,8 +62,8 @@ func (g *Guard) compareHistory(ctx context.Context, rec meta.DriveRecord, d driv
 	}
 	usedLater := r.Age(m.For(g.store()), true) == rollback.Newer && !r.Dismissed
 	if last.Form == 0 { // earlier releases recorded only which drives a recovery missed
-		missed, err := g.o.Meta.SettingJSON(ctx, upkeep.UnadoptedSetting+rec.ID.String(), "the record of a missing drive", new(Unadopted))
-		if err != nil || !missed || !usedLater {
+		t, err := g.o.Meta.Timeline(ctx)
+		if err != nil || !slices.Contains(t.TakenOver, rec.ID) || !usedLater {
 			return err
 		}
 	}
@@ -78,19 +71,12 @@ func (g *Guard) compareHistory(ctx context.Context, rec meta.DriveRecord, d driv
 	switch {
 	case err != nil:
 		return err
-	case head.Stamp == 0: // the drive has no metadata backup, but may hold segments of another drive's history
-		if usedLater && last.Opened && r.Fork.Stamp != 0 && g.embedded() {
-			return g.markUnadopted(ctx, rec.ID, Unadopted{})
-		}
+	case head.Stamp == 0: // the drive has no metadata backup, and the orphan sweep adopts its newer segments
 		return nil
 	case last.Form != 0 && !last.Forked(r, rollback.Arrival{Mark: m, Head: head, Claimed: owner.Since, TakesAny: known}):
 		return nil
 	case checkpoint.UnchangedSince(ctx, d, key, r.Fork, head, meta.IsFileKey):
 		return nil
-	}
-	// This stops the orphan sweep, which would delete that history's shards on other drives.
-	if err := g.markUnadopted(ctx, rec.ID, Unadopted{}); err != nil {
-		return err
 	}
 	if err := g.ledger.Preserve(ctx, rec.ID, head); err != nil {
 		return err
@@ -100,8 +86,18 @@ func (g *Guard) compareHistory(ctx context.Context, rec meta.DriveRecord, d driv
 	return refusePreserved(rec)
 }
 
-func (g *Guard) markUnadopted(ctx context.Context, id fsapi.DriveID, u Unadopted) error {
-	return g.o.Meta.PutSettingJSON(ctx, upkeep.UnadoptedSetting+id.String(), u)
+// noteTakeOver has upkeep examine a drive that is taken from its owner: what another copy of this store has written there
+// goes to lost+found, and what another store has is shown in quarantine.
+func (g *Guard) noteTakeOver(ctx context.Context, id fsapi.DriveID, from identity.Owner) error {
+	if from.Store == g.n.Owner().Store {
+		if err := g.o.Meta.RecordTakeOver(ctx, id); err != nil {
+			return err
+		}
+	}
+	if g.m.upkeep != nil {
+		g.m.upkeep.SweepSoon(id)
+	}
+	return nil
 }
 
 func refusePreserved(rec meta.DriveRecord) error {
@@ -118,7 +114,7 @@ func (g *Guard) dismiss(ctx context.Context, rec meta.DriveRecord) error {
 	if err := g.m.claims.put(ctx, rec.ID, claimRecord{Any: true}); err != nil {
 		return err
 	}
-	if err := g.markUnadopted(ctx, rec.ID, Unadopted{Dismissed: true}); err != nil {
+	if err := g.o.Meta.RecordTakeOver(ctx, rec.ID); err != nil {
 		return err
 	}
 	if err := g.ledger.Dismiss(ctx, rec.ID); err != nil {
@@ -128,7 +124,7 @@ func (g *Guard) dismiss(ctx context.Context, rec meta.DriveRecord) error {
 	if err := g.m.drop(rec.ID); err != nil && !errors.Is(err, fsapi.NotExist) {
 		return err
 	}
-	// An unreachable drive is claimed when it returns. Segments are adopted only while no volume is open.
+	// An unreachable drive is claimed when it returns. The restart adopts its segments before the command returns.
 	if g.m.startWithin(ctx, rec, OpenTimeout) == nil && !g.PreservesOpen() {
 		g.restart("content that only a drive has goes to lost+found", rec.ID)
 	}

@@ -63,7 +63,7 @@ func openRig(ctx context.Context, cfg config.Config) (_ *rig, err error) {
 		return nil, err
 	}
 	m.Attach(u, redundancy.New(redundancy.Options{Meta: o.Meta, Drives: m.Table.Places, BadParts: u.EachBad, Clock: n.Clock, Log: n.Log}))
-	return &rig{m}, m.Table.Guard.Adopt(ctx, func(context.Context) error { return nil }) // the tests write no segments
+	return &rig{m}, nil
 }
 
 // openMeta opens o.Node, and fills in the options that come from its metadata.

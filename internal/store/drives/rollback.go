@@ -31,8 +31,8 @@ import (
 //
 // Each drive carries a mark with a generation number that grows while the store writes, and the ledger in the
 // metadata records it. A drive that is behind the ledger is an older image: its copies do not count until they
-// are verified. A drive that is ahead of the ledger has data that this metadata does not know and would delete
-// as garbage, so it is not claimed: the server rolls its metadata forward, or is held read-only.
+// are verified. A drive that is ahead of the ledger has data that this metadata does not know,
+// so it is not claimed: the server rolls its metadata forward, or is held read-only.
 type Guard struct {
 	m       *Manager
 	t       *Table
@@ -42,10 +42,11 @@ type Guard struct {
 	tracker *rollback.Tracker
 	self    rollback.Process
 
-	// The next three are set while the store opens.
+	// The next four are set while the store opens.
 	serving  bool           // a run has begun in the ledger
 	hold     *rollback.Hold // why the store is read-only; nil: it is not
-	accepted bool           // segments that the metadata does not know are to be adopted
+	accepted bool           // an administrator has accepted this metadata, although it is older than the drives
+	crashed  bool           // the run before did not stop cleanly
 
 	uncertain  atomic.Pointer[time.Time] // changes after this may be missing; nil: none are
 	restarting atomic.Bool               // the server is about to restart
@@ -83,6 +84,9 @@ func (g *Guard) Restarting() bool { return g.restarting.Load() }
 
 // Hold says why the store is held read-only; nil: it is not. It does not change after Manager.Open.
 func (g *Guard) Hold() *rollback.Hold { return g.hold }
+
+// AfterCrash reports whether a single server follows one that did not stop cleanly. It does not change after Manager.Open.
+func (g *Guard) AfterCrash() bool { return g.crashed }
 
 // store returns the store's id as it is written in marks.
 func (g *Guard) store() string { return g.n.Owner().Store.String() }
@@ -243,14 +247,13 @@ func (g *Guard) admit(ctx context.Context, rec meta.DriveRecord, found identity.
 	return g.ledger.Admit(ctx, rec.ID, m, forced)
 }
 
-// refuseNewer replaces refuseCopy among voters. The advice differs, because voters neither roll forward nor
-// fill lost+found.
+// refuseNewer replaces refuseCopy among voters. The advice differs, because voters do not roll forward.
 func refuseNewer(rec meta.DriveRecord, found identity.Owner) error {
 	return fsapi.Errorf(fsapi.Busy,
 		"%s is newer than the metadata of the voters, and is left as it is: "+
 			"they were restored from a backup, or another copy of this store (host %s) has used it. "+
 			"To keep the newer data, stop all nodes and run 'strake fsck --rebuild' with the newer drives. "+
-			"%s keeps the metadata here, and deletes the content that it does not know",
+			"%s keeps the metadata here, and puts the content that it does not know into lost+found",
 		rec.Where, found.Host, shell.Inline("strake drive set %s --take-over", rec.Name))
 }
 

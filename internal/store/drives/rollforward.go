@@ -120,7 +120,7 @@ func (g *Guard) begin(ctx context.Context, recs []meta.DriveRecord, tool bool) e
 	if at := asOf.Time(); plan.Uncertain {
 		g.uncertain.Store(&at)
 	}
-	g.serving = true
+	g.serving, g.crashed = true, run.ID != "" && !run.Clean
 	return g.ledger.Begin(ctx, g.self.Dir)
 }
 
@@ -256,7 +256,7 @@ func (g *Guard) Refusal() error {
 }
 
 // claimAll allows the reachable drives to be claimed, whichever copy had them. An unreachable one
-// is compared when it returns: its segments cannot be adopted now, and would be deleted as orphans.
+// is compared when it returns.
 func (g *Guard) claimAll(ctx context.Context, seen []rollback.DriveState) error {
 	n := g.n
 	if err := MergeKeyring(ctx, n, rollback.Drives(seen), datadir.OwnMetadata); err != nil {
@@ -270,23 +270,11 @@ func (g *Guard) claimAll(ctx context.Context, seen []rollback.DriveState) error 
 			return err
 		}
 	}
-	if err := g.ledger.Begin(ctx, g.self.Dir); err != nil {
+	if err := g.o.Meta.RecordRewind(ctx, meta.Rewind{}); err != nil {
 		return err
 	}
 	g.serving, g.accepted = true, true
-	return g.ledger.ChangeRun(ctx, func(r *rollback.Run) { r.Accepted = true }) // until the segments are adopted
-}
-
-// Adopt is a step of opening. If the metadata was accepted, it calls adopt, which brings the segments
-// that only the drives know to lost+found before upkeep could delete them, and records that this is done.
-func (g *Guard) Adopt(ctx context.Context, adopt func(context.Context) error) error {
-	if !g.accepted {
-		return nil
-	}
-	if err := adopt(ctx); err != nil {
-		return err
-	}
-	return g.ledger.ChangeRun(ctx, func(r *rollback.Run) { r.Accepted = false })
+	return g.ledger.Begin(ctx, g.self.Dir)
 }
 
 // MayShip reports whether an offline tool may copy the metadata to the drives: all of them were

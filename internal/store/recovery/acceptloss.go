@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/kv/bucket"
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
@@ -113,17 +114,14 @@ func (r *rebuild) saveLaterData(ctx context.Context, n *store.Store, loss *bucke
 	if err := protectLateData(ctx, n.Meta, &n.Node); err != nil {
 		return err
 	}
-	present, err := findParts(ctx, n.Drives.Guard.Claimed())
+	if err := n.Meta.RecordRewind(ctx, meta.Rewind{}); err != nil {
+		return err
+	}
+	finished, err := r.reconcile(ctx, n)
 	if err != nil {
 		return err
 	}
-	a := newAdoption(n, present, r.problem)
-	for id, parts := range present {
-		if err := a.record(ctx, id, parts); err != nil {
-			return err
-		}
-	}
-	if a.unfinished {
+	if !finished {
 		return fsapi.Errorf(fsapi.IO, "the gap stays, because later segments could not be read: repeat the command, or move those named above off their drives")
 	}
 	return restoreLate(ctx, n, loss.Later, r.notify)

@@ -10,13 +10,33 @@ import (
 	"testing"
 
 	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/blob/adopt"
+	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
-	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store"
 )
+
+// adoptAll adopts the chunks that files lack from some drives, and returns the damage that was reported.
+func (r *storeRig) adoptAll(n *store.Store, from ...drive.Drive) (said []string) {
+	r.t.Helper()
+	ctx := r.t.Context()
+	found, err := adopt.Find(ctx, from)
+	r.must(err)
+	a := adopt.New(adopt.Options{Meta: n.Meta, Store: n.Blob, Drives: n.Drives.Set, OnDamage: func(err error) { said = append(said, err.Error()) }})
+	for id, parts := range found {
+		if _, err := n.Meta.Segment(ctx, id); err == nil {
+			continue
+		}
+		c, err := a.Examine(ctx, parts)
+		if r.must(err); c.IsNeeded() {
+			r.must(a.Adopt(ctx, c, false))
+		}
+	}
+	return said
+}
 
 // TestAdoptsWhatReplacesTheDamaged: of a chunk that lies in a recorded segment and in
 // one that no record knows the record stays as it is, unless the recorded segment is
@@ -60,22 +80,19 @@ func TestAdoptsWhatReplacesTheDamaged(t *testing.T) {
 		r.must(err)
 		next := store(func(b *blob.Batch) error { return b.AddChunk(ctx, chunk, 0, 0, data) }).Segments[0].ID
 
-		adopt := func() (lies fsapi.SegmentID, said []string) {
+		run := func() (lies fsapi.SegmentID, said []string) {
 			t.Helper()
-			present, err := findParts(ctx, n.Drives.Set.All())
-			r.must(err)
-			a := newAdoption(n, present, func(text string) error { said = append(said, text); return nil })
-			r.must(a.segment(ctx, next, present[next]))
+			said = r.adoptAll(n, n.Drives.Set.All()...)
 			c, err := n.Meta.Chunk(ctx, vol, chunk)
 			r.must(err)
 			return c.Loc.Segment, said
 		}
-		if lies, said := adopt(); lies != was || len(said) != 0 {
+		if lies, said := run(); lies != was || len(said) != 0 {
 			t.Errorf("the chunk is recorded in segment %v, not %v; %q", lies, was, said)
 		}
 		path := filepath.Join(r.cfg.Drives[0].Path, blob.SegmentName(was))
 		r.must(os.Truncate(path, 100))
-		lies, said := adopt()
+		lies, said := run()
 		if lies != next {
 			t.Errorf("the chunk is recorded in segment %v, which does not open, not in %v", lies, next)
 		}
@@ -91,6 +108,7 @@ func TestAdoptsWhatReplacesTheDamaged(t *testing.T) {
 
 // A retired drive takes no new parts, but what recovery finds there may be the last copy.
 func TestAdoptsFromARetiredDrive(t *testing.T) {
+	var unknown, moved fsapi.Segment
 	r := newStoreRig(t)
 	ctx := t.Context()
 	r.open(func(n *store.Store) {
@@ -105,18 +123,18 @@ func TestAdoptsFromARetiredDrive(t *testing.T) {
 			r.must(err)
 			return st.Segments[0]
 		}
-		unknown, moved := write("unknown"), write("moved")
+		unknown, moved = write("unknown"), write("moved")
 		moved.Copies[0].Drives[0] = n.Drives.ByName("nas") // which does not have it
 		_, err = n.Meta.Relocate(ctx, vol, []fsapi.Segment{moved}, nil)
 		r.must(err)
+	})
+	r.open(func(n *store.Store) {
 		disk := n.Drives.ByName("disk")
 		r.must(n.DriveManager.SetState(ctx, disk, drive.Retired))
-
-		present, err := findParts(ctx, n.Drives.Set.All())
+		r.must(n.Meta.RecordRewind(ctx, meta.Rewind{}))
+		_, err := n.Upkeep.Reconcile(ctx, upkeep.Observer{Problem: func(text string) { t.Error(text) }})
 		r.must(err)
-		a := newAdoption(n, present, func(text string) error { return errors.New(text) })
 		for _, id := range []fsapi.SegmentID{unknown.ID, moved.ID} {
-			r.must(a.record(ctx, id, present[id]))
 			if s, err := n.Meta.Segment(ctx, id); err != nil || !s.HasPartOn(false, 0, disk) {
 				t.Errorf("segment %v is recorded on %+v: %v", id, s.Copies, err)
 			}
@@ -151,7 +169,8 @@ func testAdoptionResumes(t *testing.T, damagedReplica bool) {
 		st, err := b.Finish(ctx, blob.Segment)
 		r.must(err)
 		id = st.Segments[0].ID
-
+	})
+	r.open(func(n *store.Store) {
 		disk, err := n.Drives.Set.Drive(n.Drives.ByName("disk"))
 		r.must(err)
 		nas, err := n.Drives.Set.Drive(n.Drives.ByName("nas"))
@@ -159,19 +178,20 @@ func testAdoptionResumes(t *testing.T, damagedReplica bool) {
 		if damagedReplica {
 			r.must(nas.Replace(ctx, blob.SegmentName(id), make([]byte, 1000)))
 		}
-		present, err := findParts(ctx, []drive.Drive{nas, stalledDrive{disk}})
+		_, err = n.Drives.Set.Remove(disk.Info().ID)
 		r.must(err)
-		if postponed, err := adoptUnknown(ctx, n, present, func(api.FsckEvent) error { return nil }); err != nil || !postponed {
-			t.Fatalf("adoptUnknown: got %v, %v, want it postponed", postponed, err)
+		r.must(n.Drives.Set.Add(stalledDrive{disk}))
+		r.must(n.Meta.RecordRewind(ctx, meta.Rewind{}))
+		if report, err := n.Upkeep.Reconcile(ctx, upkeep.Observer{}); err != nil || !report.Unfinished {
+			t.Fatalf("Reconcile: got %+v, %v, want it unfinished", report, err)
 		}
 		if _, err := n.Meta.Segment(ctx, id); !errors.Is(err, fsapi.NotExist) {
 			t.Fatalf("record of the unreadable segment: got %v, want NotExist", err)
 		}
 	})
 	r.open(func(n *store.Store) {
-		r.must(AdoptAccepted(ctx, n))
 		if _, err := n.Meta.Segment(ctx, id); err != nil {
-			t.Errorf("the segment is left to the orphan sweep: %v", err)
+			t.Errorf("the segment was not adopted: %v", err)
 		}
 	})
 }

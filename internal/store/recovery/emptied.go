@@ -10,8 +10,8 @@ import (
 )
 
 // dropDeadOnMissing deletes the records of unreferenced segments (D4) that exist only on missing drives. GC
-// cannot read their directories, and would keep them forever. No blob is deleted. Each missing drive must have
-// an upkeep.UnadoptedSetting, so that adoptReturned examines its segments if it returns.
+// cannot read their directories, and would keep them forever. No blob is deleted: if a drive returns, the orphan
+// sweep reads them first.
 func dropDeadOnMissing(ctx context.Context, m *meta.Store, missing func(fsapi.DriveID) bool) error {
 	dead := map[fsapi.SegmentID]bool{}
 	err := m.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
@@ -35,20 +35,4 @@ func dropDeadOnMissing(ctx context.Context, m *meta.Store, missing func(fsapi.Dr
 		}
 	}
 	return err
-}
-
-// condemnEmptied condemns the segments that moves have left without live data, so that status does not count them as lost.
-func condemnEmptied(ctx context.Context, m *meta.Store, moves []fsapi.ChunkMove) error {
-	seen := map[fsapi.SegmentID]bool{}
-	for i := range moves {
-		id := moves[i].From.Segment
-		if seen[id] {
-			continue
-		}
-		seen[id] = true
-		if err := m.Condemn(ctx, id); err != nil && !errors.Is(err, fsapi.Busy) && !errors.Is(err, fsapi.NotExist) {
-			return err
-		}
-	}
-	return nil
 }

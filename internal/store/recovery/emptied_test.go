@@ -9,9 +9,7 @@ import (
 	"testing"
 
 	"github.com/strakefs/strake/internal/backend/blob"
-	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
-	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store"
 	"github.com/strakefs/strake/internal/store/drives"
@@ -37,7 +35,8 @@ func TestSourcesOfAMergedUploadGoAway(t *testing.T) {
 			_, err = n.Meta.Relocate(ctx, vol, st.Segments, nil)
 			r.must(err)
 			c := st.Chunks[0]
-			r.must(newAdoption(n, nil, nil).addToLostAndFound(ctx, vol, name, []blob.DirEntry{{Chunk: c.ID, Len: c.Len}}, func(blob.DirEntry) fsapi.Location { return c.Loc }))
+			whole := fsapi.Extent{Len: int64(c.Len), Kind: fsapi.ExtentData, Chunk: c.ID, ChunkLen: c.Len, Loc: c.Loc}
+			r.must(n.Meta.AddLostFile(ctx, vol, meta.LostFile{Name: name, Extents: []fsapi.Extent{whole}}))
 			return c, data
 		}
 		merged, data := write("merged")
@@ -56,10 +55,10 @@ func TestSourcesOfAMergedUploadGoAway(t *testing.T) {
 		r.must(err)
 		nas, err := n.Drives.Set.Drive(n.Drives.ByName("nas"))
 		r.must(err)
-		present, err := findParts(ctx, []drive.Drive{nas})
+		missing, err := n.Drives.Set.Remove(disk)
 		r.must(err)
-		_, err = adoptUnknown(ctx, n, present, func(api.FsckEvent) error { return nil })
-		r.must(err)
+		defer missing.Close()
+		r.adoptAll(n, nas)
 		if s, err := n.Meta.Segment(ctx, merged.Loc.Segment); err != nil || s.Condemned.IsZero() {
 			t.Errorf("the emptied segment is still in use: %+v, %v", s, err)
 		}

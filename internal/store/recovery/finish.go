@@ -64,7 +64,7 @@ func readPending(ctx context.Context, m *meta.Store) (rec pendingRecord, found b
 // finish opens the store after a commit, completes the restore, and calls check. So there is no verdict on a restore
 // that is incomplete.
 func (r *rebuild) finish(ctx context.Context, open Opener, check func(context.Context, *store.Store) error) (err error) {
-	n, closeStore, err := open(withOwnAdoption(ctx), r.Config, r.Log, r.PasswordPrompt)
+	n, closeStore, err := open(ctx, r.Config, r.Log, r.PasswordPrompt)
 	if err != nil {
 		return err
 	}

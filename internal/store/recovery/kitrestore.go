@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/strakefs/strake/internal/backend/blob/adopt"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -182,9 +183,6 @@ func (r *kitRebuild) survey(ctx context.Context, m *meta.Store) error {
 	if err := r.setEmptiedApart(ctx, m); err != nil || len(r.missing) == 0 {
 		return err
 	}
-	if err := markUnadopted(ctx, m, r.missing); err != nil {
-		return err
-	}
 	return r.measureLoss(ctx, m, func(id fsapi.DriveID) bool { return f.byID(id) == nil })
 }
 
@@ -195,13 +193,13 @@ func (r *kitRebuild) measureLoss(ctx context.Context, m *meta.Store, gone func(f
 	if r.lost, err = drives.UnreadableWithout(ctx, m, gone); err != nil || r.lost == 0 {
 		return err
 	}
-	unrecorded, _ := findParts(ctx, r.run.finder.drives()) // what cannot be listed counts as lost
+	unrecorded, _ := adopt.Find(ctx, r.run.finder.drives()) // what cannot be listed counts as lost
 	err = m.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 		switch parts := unrecorded[s.ID]; {
 		case parts == nil || slices.ContainsFunc(fsapi.SurvivingCopies(s.Copies, gone), func(c fsapi.Placement) bool { return c.Readable() }):
-		case len(parts.replicas) > 0:
+		case len(parts.Replicas()) > 0:
 			r.lost -= s.LiveBytes
-		case slices.ContainsFunc(parts.shards, func(sh foundShard) bool { return !isRecordedOn(&s.Segment, sh.d.Info().ID) }):
+		case slices.ContainsFunc(parts, func(shard adopt.Part) bool { return !isRecordedOn(&s.Segment, shard.Drive) }):
 			return true
 		}
 		delete(unrecorded, s.ID)

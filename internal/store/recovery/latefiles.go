@@ -9,8 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/strakefs/strake/internal/backend/blob/upkeep"
-	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/blob/adopt"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -26,8 +25,7 @@ import (
 // created again in lost+found instead, by ordinary transactions.
 
 // protectLateData prepares metadata that ends at a gap, before a store opens on it. It recreates the later
-// volumes, which only the keyring still lists. It also durably stops the orphan sweep until the drives'
-// segments are adopted, so that an interrupted recovery loses nothing.
+// volumes, which only the keyring still lists.
 func protectLateData(ctx context.Context, m *meta.Store, n *datadir.Node) error {
 	next, err := meta.NextVolumeID(ctx, m)
 	if err != nil {
@@ -53,24 +51,7 @@ func protectLateData(ctx context.Context, m *meta.Store, n *datadir.Node) error 
 			}
 		}
 	}
-	if err := drives.SkipLostInodes(ctx, m); err != nil { // or new files in lost+found are taken for directories from after the gap
-		return err
-	}
-	recs, err := m.Drives(ctx)
-	if err != nil {
-		return err
-	}
-	return markUnadopted(ctx, m, slices.DeleteFunc(recs, func(rec meta.DriveRecord) bool { return drives.WantedState(rec) == drive.Retired }))
-}
-
-// markUnadopted keeps the unknown segments of drives from the orphan sweep until adoptReturned has seen them.
-func markUnadopted(ctx context.Context, m *meta.Store, recs []meta.DriveRecord) error {
-	for _, rec := range recs {
-		if err := m.PutSettingJSON(ctx, upkeep.UnadoptedSetting+rec.ID.String(), drives.Unadopted{}); err != nil {
-			return err
-		}
-	}
-	return nil
+	return drives.SkipLostInodes(ctx, m) // or new files in lost+found are taken for directories from after the gap
 }
 
 // restoreLate recreates the files that the batches after a gap have written, below lost+found/after-gap-BATCH.
@@ -235,7 +216,7 @@ func (l *lateFiles) open(tx *meta.Tx, f *meta.RemainingFile, ino fsapi.Ino) (*me
 	if ino != 0 {
 		return tx.Inode(ino)
 	}
-	parent, err := lostAndFound(tx, append([]string{l.dir}, f.Dirs...)...)
+	parent, err := tx.LostAndFound(append([]string{l.dir}, f.Dirs...)...)
 	if err != nil {
 		return nil, err
 	}
@@ -254,14 +235,14 @@ func (l *lateFiles) open(tx *meta.Tx, f *meta.RemainingFile, ino fsapi.Ino) (*me
 
 // dropPieces removes the nameless files that the adoption made of an inode's content, if they hold only the given chunks.
 func dropPieces(tx *meta.Tx, of fsapi.Ino, chunks map[fsapi.ChunkID]bool) error {
-	parent, err := lostAndFound(tx)
+	parent, err := tx.LostAndFound()
 	if err != nil {
 		return err
 	}
 	const maxExtents = 1 << 16
-	for name := piecePrefix(of); ; {
+	for name := adopt.PiecePrefix(of); ; {
 		next, err := tx.ReadDir(parent.Ino, name, 1)
-		if err != nil || len(next) == 0 || !strings.HasPrefix(next[0].Name, piecePrefix(of)) {
+		if err != nil || len(next) == 0 || !strings.HasPrefix(next[0].Name, adopt.PiecePrefix(of)) {
 			return err
 		}
 		name = next[0].Name

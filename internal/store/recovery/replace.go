@@ -118,17 +118,15 @@ func (r *rebuild) plan(ctx context.Context, s *staged, p procedure) (err error) 
 
 // seal writes into the staged metadata all that must be there from the moment of the commit.
 func (r *rebuild) seal(ctx context.Context, s *staged, p procedure) error {
+	if err := s.meta.RecordRewind(ctx, meta.Rewind{Rollback: s.rollback, Hold: s.undo != nil}); err != nil {
+		return err
+	}
 	if p.automatic {
 		return s.meta.Sync(ctx)
 	}
 	if r.gap = nil; s.gap != nil && !s.rollback {
 		r.gap = s.gap
 		if err := protectLateData(ctx, s.meta, &r.Node); err != nil {
-			return err
-		}
-	}
-	if !s.rollback && len(s.from) > 0 {
-		if err := markLocalPending(ctx, s.meta); err != nil {
 			return err
 		}
 	}

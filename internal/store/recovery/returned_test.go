@@ -70,7 +70,6 @@ func TestStartCompletesInterruptedRecovery(t *testing.T) {
 			}
 			r.must(os.RemoveAll(r.cfg.Drives[1].Path)) // a drive that is gone for good does not stop the sweep
 			r.open(func(n *store.Store) {
-				r.must(AdoptAccepted(t.Context(), n))
 				r.wantAdopted(n, late)
 			})
 		})
@@ -93,7 +92,6 @@ func TestRebuildIsCleanOnlyAfterAdoption(t *testing.T) {
 		open := func(ctx context.Context, cfg config.Config, log *slog.Logger, _ keyring.KEK) (_ *store.Store, _ func(context.Context) error, err error) {
 			opened, err = openAlone(ctx, cfg, log, datadir.OpenExisting)
 			r.must(err)
-			r.must(AdoptAccepted(ctx, opened))
 			disk, err = opened.Drives.Set.Drive(opened.Drives.ByName("disk"))
 			if outage {
 				swap(stalledDrive{disk})
@@ -110,11 +108,6 @@ func TestRebuildIsCleanOnlyAfterAdoption(t *testing.T) {
 			return nil
 		}))
 		r.open(func(n *store.Store) {
-			if outage { // the next start is that of a voter
-				voter := store.New(store.Options{Config: r.cfg, Log: n.Log, Leader: &store.Leader{}})
-				voter.Keys, voter.Meta, voter.Drives, voter.Blob = n.Keys, n.Meta, n.Drives, n.Blob
-				r.must(adoptReturned(ctx, voter))
-			}
 			r.wantAdopted(n, late)
 		})
 	}

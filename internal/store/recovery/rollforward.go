@@ -9,10 +9,8 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/rollback"
-	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/store"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
 )
@@ -81,26 +79,4 @@ func markRestored(ctx context.Context, m *meta.Store, asOf clock.Stamp, path fun
 		}
 	}
 	return ledger.ChangeRun(ctx, func(r *rollback.Run) { r.Restored, r.AsOf, r.Conflict, r.Accepted = true, asOf, 0, false })
-}
-
-// AdoptAccepted runs between Store.OpenData and Store.OpenVolumes. If an administrator has accepted older
-// metadata, it adopts the segments that only the drives know into lost+found, before upkeep could delete them.
-// It does the same for a drive that was missing in a recovery, and is back.
-func AdoptAccepted(ctx context.Context, n *store.Store) error {
-	if err := adoptReturned(ctx, n); err != nil {
-		return err
-	}
-	return n.Drives.Guard.Adopt(ctx, func(ctx context.Context) error {
-		present, err := findParts(ctx, n.Drives.Guard.Claimed())
-		if err != nil {
-			return fsapi.Wrap(fsapi.KindOf(err), err, "look for content that the accepted metadata does not know")
-		}
-		_, err = adoptUnknown(ctx, n, present, func(e api.FsckEvent) error {
-			if e.Problem != "" {
-				n.Log.Warn("cannot move content to lost+found", "problem", e.Problem)
-			}
-			return nil
-		})
-		return err
-	})
 }

@@ -47,6 +47,7 @@ func (b *Barrier) Pass(ctx context.Context) error {
 	}{
 		{"dirty data", b.flushVolumes},
 		{"journal", func(ctx context.Context) error { return b.packJournal(ctx, retry) }},
+		{"orphan sweep", func(ctx context.Context) error { _, _ = u.sweepIfDue(ctx); return ctxErr(ctx) }},
 		{"scheduler", b.awaitScheduler},
 		{"jobs", b.awaitJobs},
 		{"changed policies", b.recheck},

@@ -34,8 +34,8 @@ func (r *CollectReport) noteHeld(ids []fsapi.DriveID) {
 
 // Collect deletes segments without live data in two steps (deletion fails closed, D4). First it condemns a segment whose live count
 // is zero. After Options.DeleteDelay, the segment's own directory must prove that no chunk record points into it. Collect then
-// deletes the record, syncs, and only then deletes the parts. Without that proof the segment is kept. For drives
-// whose copy of the metadata lags, see copylag.go.
+// replaces the record by a tombstone, syncs, and only then deletes the parts.
+// Without that proof the segment is kept. For drives whose copy of the metadata lags, see copylag.go.
 //
 // o.SkipDelay skips the delay. With o.DeleteUnreadable, a full metadata scan replaces a directory that is damaged in
 // every copy, provided that all drives of the segment are readable.
@@ -100,7 +100,7 @@ func (gc *collector) collectInto(ctx context.Context, o GCOptions, r *CollectRep
 	if err := gc.deleteUnreadableSegments(ctx, r); err != nil {
 		return err
 	}
-	return deleteQueued(ctx, gc, o, r)
+	return gc.deleteQueued(ctx, o, r)
 }
 
 // deleteBatch is how many segments are condemned before any is deleted, so that they share an update of the metadata copies.
@@ -139,7 +139,7 @@ func (gc *collector) verifyAndDelete(ctx context.Context, s fsapi.Segment, o GCO
 	if len(s.Copies) == 0 { // lost with its drive: only the record remains
 		return gc.deleteSegment(ctx, s, nil, r)
 	}
-	if gc.o.MustKeep != nil && gc.o.MustKeep(&s) || gc.successors.stillAwaited(ctx, &s) {
+	if gc.o.MustKeep(&s) || gc.successors.stillAwaited(ctx, &s) {
 		r.Waiting++
 		return nil
 	}
@@ -211,9 +211,12 @@ func (gc *collector) deleteUnreadableSegments(ctx context.Context, r *CollectRep
 // deleteSegment deletes a condemned segment unless one of chunks is still located in it. Once the record is deleted, it
 // continues despite cancellation so as not to leave orphans.
 func (gc *collector) deleteSegment(ctx context.Context, s fsapi.Segment, chunks []fsapi.ChunkID, r *CollectReport) error {
-	held, _ := gc.lag.holders(ctx, &s)
+	quarantined, err := gc.quarantineIfHeld(ctx, &s)
+	if err != nil {
+		return err
+	}
 	gc.lag.dropped = max(gc.lag.dropped, gc.lag.deathOf(s.ID))
-	err := gc.o.Meta.DropSegment(ctx, s.ID, chunks)
+	err = gc.o.Meta.DropSegment(ctx, s.ID, chunks)
 	switch {
 	case errors.Is(err, fsapi.Busy):
 		gc.reportSkipped(&r.Skipped, SkippedItem{Segment: s.ID, Err: err})
@@ -221,13 +224,14 @@ func (gc *collector) deleteSegment(ctx context.Context, s fsapi.Segment, chunks 
 	case err != nil:
 		return err
 	}
+	gc.o.Store.InvalidateLocation(s.ID)
+	if quarantined {
+		return nil
+	}
 	ctx, cancel := withCancelGrace(ctx)
 	defer cancel()
 	if len(gc.queued) == 0 {
-		if err = gc.o.Meta.Sync(ctx); err == nil {
-			deleteParts(ctx, gc, s, held, r)
-		}
-		if !meta.IsQueued(err) {
+		if err := gc.deleteParts(ctx, blob.Dead, &s, r); !meta.IsQueued(err) {
 			return err
 		}
 	}
@@ -235,32 +239,41 @@ func (gc *collector) deleteSegment(ctx context.Context, s fsapi.Segment, chunks 
 	return nil
 }
 
-// deleteParts deletes a segment without a record from its drives, except for those in held.
-func deleteParts(ctx context.Context, gc *collector, s fsapi.Segment, held []fsapi.DriveID, r *CollectReport) {
+// deleteParts deletes a dropped segment from its drives. What stays there is left to the orphan sweep.
+func (gc *collector) deleteParts(ctx context.Context, why blob.Reason, s *fsapi.Segment, r *CollectReport) error {
+	out, err := gc.deleteDead(ctx, why, s, blob.PartsOf(s.Size, s.Copies...))
+	if errors.Is(err, blob.ErrUnproven) { // a sweep has taken it back
+		return nil
+	}
+	if err != nil {
+		return err
+	}
 	r.Deleted++
 	gc.counters.deleted.Add(1)
-	gc.o.Store.InvalidateLocation(s.ID)
-	if r.noteHeld(held); len(held) > 0 {
-		gc.driveEvents.Add(1) // so that the orphan sweep runs even if the store is idle
+	for _, p := range out.Deleted {
+		r.Bytes += p.Size
+		gc.counters.bytesFreed.Add(uint64(p.Size))
 	}
-	for i := range s.Copies {
-		for n, id := range s.Copies[i].Drives {
-			if id != 0 && !slices.Contains(held, id) {
-				gc.deletePart(ctx, s, &s.Copies[i], n, r)
-			}
-		}
+	for _, p := range out.Needed {
+		r.noteHeld([]fsapi.DriveID{p.Drive})
 	}
+	return nil
 }
 
-// deletePart deletes one replica or shard. On failure the part is left to the orphan sweep.
-func (gc *collector) deletePart(ctx context.Context, s fsapi.Segment, c *fsapi.Placement, n int, r *CollectReport) {
-	if err := gc.o.Store.RemovePart(ctx, s.ID, c, n); err != nil {
-		if gc.o.Drives.State(c.Drives[n]).Readable() { // an offline drive is already logged
-			gc.o.Log.Info("a dead replica is left to the orphan sweep", "segment", s.ID, "drive", c.Drives[n], "err", err)
-		}
-		return
+// deleter returns the Deleter for surplus parts.
+func (ss *sharedState) deleter() blob.Deleter {
+	return blob.Deleter{Store: ss.o.Store, Records: ss.o.Meta}
+}
+
+// deleteDead deletes parts of a segment that has a tombstone. s is its last record, or has only the id. REQUIRES gc.mu.
+func (gc *collector) deleteDead(ctx context.Context, why blob.Reason, s *fsapi.Segment, parts []blob.PartBlob) (blob.Deletion, error) {
+	d := gc.deleter()
+	d.OthersNeed = func(ctx context.Context, p blob.PartBlob) bool {
+		return gc.o.MustKeep(s) || gc.lag.holdsDropped(ctx, s.ID, p.Drive)
 	}
-	size := blob.PartSize(s.Size, c, n)
-	r.Bytes += size
-	gc.counters.bytesFreed.Add(uint64(size))
+	out, err := d.Delete(ctx, why, s.ID, parts...)
+	if len(out.Needed) > 0 {
+		gc.driveEvents.Add(1) // so that the orphan sweep runs even if the store is idle
+	}
+	return out, err
 }

@@ -116,11 +116,16 @@ type collector struct {
 	copies     *copyManager
 	compactor  *compactor
 	defrag     *defragmenter
-	mu         stepMutex // held by Sweep and Collect, and for each page of an orphan sweep
+	mu         stepMutex // held by Sweep and Collect, and to delete an orphan
 	successors successorChecker
 	lag        lagGuard
 	queued     []meta.DroppedSegment // see deleteQueued; guarded by mu
 	lastSearch compactionSearch      // owned by sweepAndCollect
+
+	dueMu         stepMutex // held by sweepIfDue
+	dues          sweepDues
+	sweepMu       stepMutex // held by an orphan sweep
+	quarantineUse quarantineCache
 }
 
 // reencryptor re-encrypts data after a key rotation.
@@ -206,6 +211,7 @@ func newComponents(o Options) *Upkeep {
 	u.scrubber = &scrubber{sharedState: m, copies: u.copyManager, compactor: u.compactor, mu: newStepMutex()}
 	defrag := &defragmenter{sharedState: m, copies: u.copyManager, compactor: u.compactor, surveyMu: newStepMutex()}
 	u.collector = &collector{sharedState: m, copies: u.copyManager, successors: successorChecker{copies: u.copyManager}, lag: lagGuard{o: &m.o, deadAt: map[fsapi.SegmentID]uint64{}}, compactor: u.compactor, defrag: defrag, mu: newStepMutex()}
+	u.dueMu, u.sweepMu = newStepMutex(), newStepMutex()
 	u.reencryptor = &reencryptor{sharedState: m, copies: u.copyManager, packer: u.journalPacker, compactor: u.compactor, collector: u.collector, mu: newStepMutex(), lastCounts: map[fsapi.VolumeID]keyUseCount{}}
 	u.migrator = &migrator{sharedState: m, copies: u.copyManager, copier: u.pendingCopier, collector: u.collector}
 	u.rechecker = &rechecker{

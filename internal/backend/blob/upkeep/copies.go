@@ -150,19 +150,7 @@ func (m *copyManager) discardParts(ctx context.Context, id fsapi.SegmentID, part
 		return
 	}
 	defer unlock()
-	ctx, cancel := withCancelGrace(ctx)
-	defer cancel()
-	seg, err := m.o.Meta.Segment(ctx, id)
-	if err != nil && !errors.Is(err, fsapi.NotExist) || m.o.Meta.Sync(ctx) != nil {
-		return // the record must be durable first
-	}
-	parts = parts.Clone()
-	for n, d := range parts.Drives {
-		if err == nil && seg.HasPartOn(parts.Sharded(), n, d) {
-			parts.Drives[n] = 0
-		}
-	}
-	m.removeParts(ctx, id, []fsapi.Placement{parts})
+	m.deleteSurplus(ctx, id, parts)
 }
 
 // mergeParts adds new parts to a copy of seg and returns those that have no free slot.
@@ -204,20 +192,13 @@ func mergePart(c *fsapi.Placement, spec fsapi.CopySpec, n int, d fsapi.DriveID) 
 	return true
 }
 
-// removeParts deletes unrecorded replicas and shards, leaving failures to the orphan sweep. The caller holds the delete
-// lock. It ignores cancellation, because an abandoned delete could take effect after the part is written again.
-func (m *copyManager) removeParts(ctx context.Context, id fsapi.SegmentID, places []fsapi.Placement) {
-	ctx = context.WithoutCancel(ctx)
-	for i := range places {
-		for n, d := range places[i].Drives {
-			if d == 0 {
-				continue
-			}
-			err := m.o.Store.RemovePart(ctx, id, &places[i], n)
-			if err != nil && !errors.Is(err, fsapi.NotExist) && !fsapi.IsInaccessible(err) { // an offline drive is already logged
-				m.o.Log.Info("a part of a segment without a record is left to the orphan sweep", "segment", id, "drive", d, "err", err)
-			}
-		}
+// deleteSurplus deletes those of some parts that the durable record does not list. It leaves failures to the orphan
+// sweep. The caller holds the delete lock.
+func (m *copyManager) deleteSurplus(ctx context.Context, id fsapi.SegmentID, parts ...fsapi.Placement) {
+	ctx, cancel := withCancelGrace(ctx)
+	defer cancel()
+	if _, err := m.deleter().Delete(ctx, blob.Surplus, id, blob.PartsOf(0, parts...)...); err != nil {
+		m.o.Log.Debug("surplus parts are left to the orphan sweep", "segment", id, "err", err)
 	}
 }
 
@@ -289,31 +270,16 @@ func (m *copyManager) dropParts(ctx context.Context, id fsapi.SegmentID, fn func
 	defer unlock()
 	removed, err := m.unrecordParts(ctx, id, fn)
 	if err == nil {
-		m.removeParts(ctx, id, removed)
+		m.deleteSurplus(ctx, id, removed...)
 	}
 	return err
-}
-
-// withoutRecorded filters out the parts whose blobs seg still lists, such as a shard with the same index in another layout.
-func withoutRecorded(seg *fsapi.Segment, places []fsapi.Placement) []fsapi.Placement {
-	removed := fsapi.CloneCopies(places)
-	for i := range removed {
-		for n, d := range removed[i].Drives {
-			if seg.HasPartOn(removed[i].Sharded(), n, d) {
-				removed[i].Drives[n] = 0
-			}
-		}
-	}
-	return removed
 }
 
 // unrecordParts lets fn remove parts from a segment's record and syncs. The sync continues despite cancellation so that
 // the caller can still delete the parts.
 func (m *copyManager) unrecordParts(ctx context.Context, id fsapi.SegmentID, fn func(seg *fsapi.Segment) ([]fsapi.Placement, error)) (removed []fsapi.Placement, err error) {
 	_, err = m.o.Meta.ChangeSegment(ctx, id, func(seg *fsapi.Segment) (err error) {
-		if removed, err = fn(seg); err == nil {
-			removed = withoutRecorded(seg, removed)
-		}
+		removed, err = fn(seg)
 		return err
 	})
 	if err != nil {

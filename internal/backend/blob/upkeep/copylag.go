@@ -30,9 +30,6 @@ type MetadataCopies interface {
 // copyUpdateTimeout bounds how long a deletion waits for the copies.
 const copyUpdateTimeout = 10 * time.Second
 
-// errCopyLags is why a blob stays on its drive for now.
-var errCopyLags = errors.New("the drive's copy of the metadata lags")
-
 // lagGuard decides whether a drive's copy of the metadata still needs a dead segment. Guarded by collector.mu, except for
 // updated.
 type lagGuard struct {
@@ -60,12 +57,15 @@ func (g *lagGuard) deathOf(id fsapi.SegmentID) uint64 {
 	return g.o.MetadataCopies.LastSeq()
 }
 
-// holdsOrphans reports whether a drive must keep the segments that have no record.
-func (g *lagGuard) holdsOrphans(ctx context.Context, id fsapi.DriveID) bool {
+// holdsDropped reports whether a drive must keep a segment that has no record any more.
+func (g *lagGuard) holdsDropped(ctx context.Context, segment fsapi.SegmentID, on fsapi.DriveID) bool {
+	if seq, known := g.deadAt[segment]; known {
+		return g.holds(ctx, on, seq)
+	}
 	if g.dropped == 0 && g.o.MetadataCopies != nil {
 		g.dropped = g.o.MetadataCopies.LastSeq()
 	}
-	return g.holds(ctx, id, g.dropped)
+	return g.holds(ctx, on, g.dropped)
 }
 
 // holders returns the drives that must keep their parts of a condemned segment. all means that it is on no other drive, and

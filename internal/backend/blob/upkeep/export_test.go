@@ -66,3 +66,9 @@ func (u *Upkeep) QueueWoken() <-chan struct{} { return u.queue.kick }
 
 // SetMetadataCopies sets Options.MetadataCopies.
 func (u *Upkeep) SetMetadataCopies(c MetadataCopies) { u.o.MetadataCopies = c }
+
+// SetMustKeep sets Options.MustKeep.
+func (u *Upkeep) SetMustKeep(fn func(*fsapi.Segment) bool) { u.o.MustKeep = fn }
+
+// SweepIfDue is one look for drives that need an orphan sweep at once.
+func (u *Upkeep) SweepIfDue(ctx context.Context) (done bool, err error) { return u.sweepIfDue(ctx) }

@@ -77,8 +77,8 @@ func isWorthFreeing(s *fsapi.Segment, needed int64) bool {
 }
 
 // garbageOf returns the bytes that the drives gain if only needed bytes of a segment are kept; nil if that is not done.
-func garbageOf(o *Options, s *fsapi.Segment, needed int64) DriveBytes {
-	if !isWorthFreeing(s, needed) || o.MustKeep != nil && o.MustKeep(s) {
+func (x *segmentIndex) garbageOf(s *fsapi.Segment, needed int64) DriveBytes {
+	if !isWorthFreeing(s, needed) || x.o.MustKeep(s) || x.kept.Load().has(s.ID) {
 		return nil
 	}
 	b := DriveBytes{}
@@ -104,7 +104,7 @@ func (f SpaceFreer) GarbageOf(sh *Shortage, s *fsapi.Segment, live int64) DriveB
 	if sh.stuck[s.ID] || sh.cannotCompact && live > 0 {
 		return nil
 	}
-	return garbageOf(&f.gc.o, s, live)
+	return f.gc.index.garbageOf(s, live)
 }
 
 // SetNeeded tells Garbage how many live bytes some segments keep once everything expendable is deleted. With replace,

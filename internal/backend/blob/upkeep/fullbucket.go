@@ -3,6 +3,7 @@ package upkeep
 import (
 	"context"
 
+	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -12,17 +13,15 @@ type NeededAfterCrash func(context.Context, []meta.DroppedSegment) (map[fsapi.Se
 
 // deleteQueued deletes the parts of the segments whose drop had to wait for room in the bucket of the metadata, once that is
 // durable. With o.AheadOfJournal it makes the room. REQUIRES gc.mu.
-func deleteQueued(ctx context.Context, gc *collector, o GCOptions, r *CollectReport) error {
+func (gc *collector) deleteQueued(ctx context.Context, o GCOptions, r *CollectReport) error {
 	if len(gc.queued) == 0 {
 		return nil
 	}
 	deleteExcept := func(needed map[fsapi.SegmentID]bool) {
 		var left []meta.DroppedSegment
 		for _, s := range gc.queued {
-			if needed[s.ID] || ctx.Err() != nil {
+			if needed[s.ID] || ctx.Err() != nil || gc.deleteParts(ctx, blob.DeadUnsynced, &s.Segment, r) != nil {
 				left = append(left, s)
-			} else {
-				deleteParts(ctx, gc, s.Segment, nil, r) // with the metadata in a bucket, no drive has a copy that could lag
 			}
 		}
 		gc.queued = left

@@ -17,6 +17,8 @@ type GCOptions struct {
 	SkipDelay bool
 	// DeleteUnreadable also deletes dead segments whose directory is damaged, if a full metadata scan finds no reference to them.
 	DeleteUnreadable bool
+	// Quarantine is for the orphan sweep. Only the owner's command may set it.
+	Quarantine QuarantineAction
 	// Defrag also defragments files, including recently written ones, unless automatic defragmentation is off.
 	Defrag bool
 	// AheadOfJournal, if set, deletes the data of deleted files even if a full bucket cannot record that yet. A crash may

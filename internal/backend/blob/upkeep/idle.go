@@ -21,7 +21,7 @@ const (
 )
 
 // activity returns a number that grows whenever segments, the blobs on drives or the drives themselves may have changed.
-func activity(ss *sharedState) uint64 {
+func (ss *sharedState) activity() uint64 {
 	return ss.o.Meta.Trackers().SegmentWrites() + ss.o.Store.Stats().BytesSealed + ss.counters.orphans.Load() + ss.driveEvents.Load()
 }
 
@@ -32,7 +32,7 @@ type releaseRun struct {
 }
 
 func (k *idleSkipper) noteActivity(now time.Time) {
-	if n := activity(k.sharedState); n != k.lastActivity || k.lastActive.IsZero() {
+	if n := k.activity(); n != k.lastActivity || k.lastActive.IsZero() {
 		k.lastActivity, k.lastActive = n, now
 	}
 }
@@ -68,6 +68,9 @@ func checkOrphanArgs(args []string) ([]string, error) {
 // startOrphanSweep starts the periodic search for orphans. It wakes sleeping drives once after a start or their return,
 // which is when orphans arise, and then rarely, if the store has changed.
 func (sched *scheduler) startOrphanSweep(ctx context.Context) error {
+	if use, err := sched.collector.QuarantineUse(ctx); err == nil && use.isDue(sched.o.Clock.Now()) {
+		sched.idle.lastActive = sched.o.Clock.Now()
+	}
 	if !slices.ContainsFunc(sched.o.Drives.All(), func(d drive.Drive) bool { return d.Info().Spindown }) {
 		return sched.idle.startUnlessIdle(ctx, JobOrphans)
 	}

@@ -22,7 +22,7 @@ const (
 	JobRelayout  = "relayout"  // VOLUME INODE: apply the current storage policy to existing data
 	JobScrub     = "scrub"     // shallow|deep [DRIVE|auto]
 	JobVerify    = "verify"    // DRIVE TIME: check what was written to a drive since a time
-	JobOrphans   = "orphans"   // [awake]: delete unrecorded blobs
+	JobOrphans   = "orphans"   // [awake]: adopt, quarantine or delete unrecorded blobs
 	JobReencrypt = "reencrypt" // VOLUME [VERSION]: re-encrypt data that uses an old key
 	JobGC        = "gc"        // sweep, compact and delete dead segments
 	JobCompact   = "compact"   // move live frames out of segments that are mostly dead
@@ -42,7 +42,7 @@ func (u *Upkeep) jobKinds() []job.Kind {
 		{Name: JobRelayout, Retry: job.RetryFromStart, Usage: "VOLUME INODE", CheckArgs: checkRelayoutArgs, Run: u.runRelayout, Help: "Give data the copies that its policy asks for now."},
 		{Name: JobScrub, Retry: job.RetryAtCursor, Lane: scrubLane, Usage: "shallow|deep [DRIVE|auto]", CheckArgs: checkScrubArgs, Run: u.runScrub, Help: "Check that stored data is present (shallow) and correct (deep), and repair it if not; with auto it downloads only a sample of each bucket."},
 		{Name: JobVerify, Retry: job.RetryAlways, Lane: reservedLane, Usage: "DRIVE TIME", CheckArgs: checkVerifyArgs, Run: u.runVerify, Help: "After an unclean detach, verify what a drive received since a given time, and check that the rest is present."},
-		{Name: JobOrphans, Retry: job.RetryFromStart, Usage: "[awake]", CheckArgs: checkOrphanArgs, Run: u.runOrphans, Help: "Delete stored data that no record refers to, once it is proven unused; with awake not on drives that spin down."},
+		{Name: JobOrphans, Retry: job.RetryFromStart, Usage: "[awake]", CheckArgs: checkOrphanArgs, Run: u.runOrphans, Help: "Adopt or quarantine stored data that no record refers to, and delete what is recorded as dead; with awake not on drives that spin down."},
 		{Name: JobReencrypt, Usage: "VOLUME", CheckArgs: u.checkReencryptArgs, Run: u.runReencrypt, Help: "Re-encrypt data that uses keys from before the last rotation, and drop those keys."},
 		{Name: JobGC, Retry: job.RetryFromStart, Run: u.runGC, Help: "Release chunks without references, compact, delete dead segments."},
 		{Name: JobCompact, Retry: job.RetryFromStart, Run: u.runCompact, Help: "Move live data out of segments that are mostly dead or small."},

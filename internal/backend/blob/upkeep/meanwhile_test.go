@@ -188,26 +188,8 @@ func TestOrphansOfAnotherProcess(t *testing.T) {
 	r.clock.Advance(time.Minute)
 	r.open()
 	r.orphaned(2)
-	if rep, err := up.SweepOrphans(t.Context(), upkeep.GCOptions{SkipDelay: true}); err != nil || rep.Deleted != 0 || rep.Waiting != 1 {
+	if rep, err := up.SweepOrphans(t.Context(), upkeep.GCOptions{SkipDelay: true}); err != nil || rep.Deleted != 0 || rep.Quarantined != 1 {
 		t.Errorf("%+v, %v", rep, err)
-	}
-}
-
-// The clock of who made a segment may have been slow: what came to its drive a short
-// time ago may yet be recorded.
-func TestYoungOrphanOfASlowClock(t *testing.T) {
-	r := newRig(t, 1)
-	r.orphaned(2)
-	r.clock.Advance(2 * time.Hour)
-	r.open()
-	name := r.drives[0].Names()[0]
-	r.drives[0].Put(name, r.drives[0].Bytes(name))
-	if rep := r.sweep(); rep.Deleted != 0 || rep.Waiting != 1 {
-		t.Errorf("young: %+v", rep)
-	}
-	r.clock.Advance(time.Hour)
-	if rep := r.sweep(); rep.Deleted != 1 {
-		t.Errorf("old: %+v", rep)
 	}
 }
 

@@ -226,13 +226,6 @@ func (m *copyManager) discardSegments(ctx context.Context, segs []fsapi.Segment)
 	ctx, cancel := withCancelGrace(ctx)
 	defer cancel()
 	for i := range segs {
-		unlock, err := m.locks.lockForWrite(ctx, segs[i].ID)
-		if err != nil {
-			continue
-		}
-		for _, c := range segs[i].Copies {
-			m.discardParts(ctx, segs[i].ID, c)
-		}
-		unlock()
+		m.o.Store.DeleteAbandoned(ctx, segs[i].ID, blob.PartsOf(0, segs[i].Copies...)...)
 	}
 }

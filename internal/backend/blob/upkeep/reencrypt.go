@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/blob/adopt"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
-	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -252,7 +252,7 @@ func (re *reencryptor) currentKey(vol fsapi.VolumeID) fsapi.KeyVersion {
 // tryPrune drops the old keys if nothing uses them. If live data still does, it resets the cursor for another pass.
 func (re *reencryptor) tryPrune(ctx context.Context, vol fsapi.VolumeID, c ReencryptCursor, skipDelay bool) error {
 	at := re.o.Clock.Now()
-	changes := activity(re.sharedState)
+	changes := re.activity()
 	if !skipDelay && (isRecent(at, c.Looked, re.o.DeleteDelay) || !c.Looked.IsZero() && re.lastCounts[vol].stands(at, changes)) {
 		return nil
 	}
@@ -479,6 +479,7 @@ type OldKeyUse struct {
 	Inline          int64  // extents
 	WriteInFlight   bool   // a write with an old key is in flight
 	RecentlyWritten bool   // such a write ended recently and may not be committed yet
+	Quarantine      bool   // quarantined segments, or the undo of a rollback, may need them
 	Unproven        string // why the counts may be incomplete
 }
 
@@ -492,6 +493,9 @@ func (k OldKeyUse) String() string {
 	s := fmt.Sprintf("%d segments with live data, %d that wait to be deleted, %d that cannot be read, %d journal frames, %d small files", k.Live, k.Dead, k.Unreadable, k.Journal, k.Inline)
 	if k.WriteInFlight || k.RecentlyWritten {
 		s += ", writes that began before the rotation"
+	}
+	if k.Quarantine {
+		s += "; quarantined data or the undo of a rollback may need them until 'strake quarantine release'"
 	}
 	if k.Unproven != "" {
 		s += "; " + k.Unproven
@@ -574,82 +578,23 @@ func (re *reencryptor) countSegmentUse(ctx context.Context, vol fsapi.VolumeID, 
 	}
 }
 
-// countOrphanUse counts unrecorded segments, replicated or sharded. Missing drives can be ignored, since no recorded data
-// depends on their orphans.
+// countOrphanUse counts unrecorded segments, quarantined ones included (D22). Missing drives can be ignored, since no recorded
+// data depends on their orphans.
 func (re *reencryptor) countOrphanUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, k *OldKeyUse) error {
-	sets := map[fsapi.SegmentID]bool{} // shard sets already counted; each spans several drives
-	for _, d := range re.o.Drives.All() {
-		err := re.eachOrphan(ctx, d, blob.SegmentPrefix, func(id fsapi.SegmentID) error {
-			r, err := re.o.Store.OpenSegment(ctx, d, id)
-			if errors.Is(err, fsapi.NotExist) {
-				return nil // deleted meanwhile
-			}
-			return k.countOrphan(ctx, vol, v, r, err)
-		})
-		if err != nil {
-			return err
+	orphans := int64(0)
+	err := re.collector.eachOwnOrphan(ctx, func(int) {}, func(_ adopt.Parts, r *blob.SegmentReader, err error) {
+		switch {
+		case err != nil:
+			k.Unreadable++
+		case r.Header().Volume == vol && r.Header().Key < v:
+			orphans++
 		}
-		err = re.eachOrphan(ctx, d, blob.ShardPrefix, func(id fsapi.SegmentID) error {
-			if sets[id] {
-				return nil
-			}
-			sets[id] = true
-			return re.countShardUse(ctx, vol, v, id, k)
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// countShardUse counts one unrecorded sharded segment. It needs no key if its shards are too few to decode and no drive can
-// hold more.
-func (re *reencryptor) countShardUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, id fsapi.SegmentID, k *OldKeyUse) error {
-	g, err := re.collector.groupShards(ctx, id)
-	if err != nil || len(g.parts) == 0 { // deleted meanwhile
+	})
+	if err != nil {
 		return err
 	}
-	r, err := re.collector.openShards(ctx, g)
-	if r == nil && err == nil {
-		if g.allDrivesListed && g.tooFewToDecode() {
-			return nil
-		}
-		err = fsapi.Errorf(fsapi.Corrupt, "segment %v: shards are missing or have no readable header", id)
-	}
-	return k.countOrphan(ctx, vol, v, r, err)
-}
-
-// countOrphan counts an unrecorded segment, given the result of opening it.
-func (k *OldKeyUse) countOrphan(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, r *blob.SegmentReader, err error) error {
-	switch {
-	case ctx.Err() != nil:
-		return ctxErr(ctx)
-	case err != nil:
-		k.Unreadable++
-	case r.Header().Volume == vol && r.Header().Key < v:
-		k.Dead++
-	}
-	return nil
-}
-
-// eachOrphan calls fn for each replica or shard on d whose segment has no record. Blobs with other names are left to
-// the orphan sweep.
-func (re *reencryptor) eachOrphan(ctx context.Context, d drive.Drive, prefix string, fn func(id fsapi.SegmentID) error) error {
-	var ids []fsapi.SegmentID
-	err := d.List(ctx, prefix, "", func(b drive.Blob) error {
-		if p := (&storedPart{d: d, blob: b}); p.parseName() == nil {
-			ids = append(ids, p.id)
-		}
-		return nil
-	})
-	for _, id := range ids { // not while the drive is listing
-		if err != nil {
-			return err
-		}
-		if _, err = re.o.Meta.Segment(ctx, id); errors.Is(err, fsapi.NotExist) {
-			err = fn(id)
-		}
-	}
+	k.Dead += orphans
+	use, err := re.collector.QuarantineUse(ctx)
+	k.Quarantine = !use.HoldUntil.IsZero() || orphans > 0 && len(use.Groups) > 0
 	return err
 }

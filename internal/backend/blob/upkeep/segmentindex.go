@@ -5,6 +5,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -41,6 +42,8 @@ type segmentIndex struct {
 	needed     map[fsapi.SegmentID]int64      // see SpaceFreer.SetNeeded
 	garbage    map[fsapi.SegmentID]DriveBytes // dead and expendable bytes
 	garbageSum DriveBytes
+
+	kept atomic.Pointer[keptSet] // stored by rebuild
 }
 
 func newSegmentIndex(o *Options) *segmentIndex {
@@ -81,6 +84,11 @@ func (x *segmentIndex) read(ctx context.Context, fn func()) error {
 }
 
 func (x *segmentIndex) rebuild(ctx context.Context) error {
+	kept, err := loadKeptSet(ctx, x.o.Meta)
+	if err != nil {
+		return err
+	}
+	x.kept.Store(kept)
 	for c := range x.sets {
 		x.sets[c] = map[fsapi.SegmentID]int64{}
 	}
@@ -100,6 +108,12 @@ func (x *segmentIndex) classify(s meta.SegmentUse) {
 	if s.LiveBytes <= 0 || !s.Condemned.IsZero() {
 		add(classDead, 0)
 	}
+	if due, ok := x.expiry(&s.Segment); ok {
+		add(classEvictable, due)
+	}
+	if x.kept.Load().has(s.ID) {
+		return
+	}
 	if liveBelow(s, x.o.LiveRatio) || s.LiveBytes > 0 && s.Payload < x.o.Store.Options().SegmentBytes/mergeFactor && !x.o.holdsManyChunks(s) {
 		add(classSparse, 0)
 	}
@@ -107,14 +121,11 @@ func (x *segmentIndex) classify(s meta.SegmentUse) {
 		add(classThin, 0)
 		x.thinLayouts[layoutKey(s)] = s.Want
 	}
-	if due, ok := x.expiry(&s.Segment); ok {
-		add(classEvictable, due)
-	}
 	needed := s.LiveBytes
 	if n, ok := x.needed[s.ID]; ok {
 		needed = min(needed, n)
 	}
-	if b := garbageOf(x.o, &s.Segment, needed); len(b) > 0 {
+	if b := x.garbageOf(&s.Segment, needed); len(b) > 0 {
 		x.garbage[s.ID] = b
 		x.garbageSum.Add(1, b)
 	}

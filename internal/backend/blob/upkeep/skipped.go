@@ -58,12 +58,16 @@ func (s *skippedSet) remove(key skippedKey) {
 	delete(s.all, key)
 }
 
-// forgetSwept drops the blobs of a drive whose names a sweep has covered, except those that it skipped again.
-func (s *skippedSet) forgetSwept(id fsapi.DriveID, covered func(name string) bool, again []SkippedItem) {
+// forgetSwept drops the blobs of the drives that a sweep has covered, except those that it skipped again.
+func (s *skippedSet) forgetSwept(drives []fsapi.DriveID, again []SkippedItem) {
+	stays := map[skippedKey]bool{}
+	for _, i := range again {
+		stays[skippedKey{i.Segment, i.Drive, i.Name}] = true
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.all, func(k skippedKey, _ skippedEntry) bool {
-		return k.drive == id && covered(k.name) && !slices.ContainsFunc(again, func(i SkippedItem) bool { return i.Name == k.name })
+		return k.name != "" && slices.Contains(drives, k.drive) && !stays[k]
 	})
 }
 

@@ -78,9 +78,10 @@ func TestScrubOfADriveThatGoesAway(t *testing.T) {
 // A drive that stops to answer keeps nobody from tidying up the others.
 func TestSweepWithoutADrive(t *testing.T) {
 	for _, c := range []struct {
-		op     string // that fails
-		doubts int    // the report says once that the drive was left out
-	}{{"List", 1}, {"ReadAt", 0}, {"Delete", 0}} {
+		op      string // that fails
+		doubts  int    // the report says once that the drive was left out
+		deleted int    // the directory of either replica is proof for both
+	}{{"List", 1, 1}, {"ReadAt", 0, 2}, {"Delete", 0, 1}} {
 		t.Run(c.op, func(t *testing.T) {
 			r := copiesRig(t, "hot:2", map[string]int{"hot": 2})
 			r.orphaned(1)
@@ -92,14 +93,14 @@ func TestSweepWithoutADrive(t *testing.T) {
 				return nil
 			}
 			rep, err := r.up.SweepOrphans(t.Context(), upkeep.GCOptions{})
-			if err != nil || rep.Deleted != 1 || len(rep.Skipped) != c.doubts {
+			if err != nil || rep.Deleted != c.deleted || len(rep.Skipped) != c.doubts {
 				t.Errorf("%+v, %v", rep, err)
 			}
 			if bad := r.up.Skipped(t.Context()); len(bad) != 0 {
 				t.Errorf("nothing is wrong with what lies there: %v", bad)
 			}
 			r.drives[0].Fail = nil
-			if rep := r.sweep(); rep.Deleted != 1 {
+			if rep := r.sweep(); rep.Deleted != 2-c.deleted {
 				t.Errorf("it is back: %+v", rep)
 			}
 		})

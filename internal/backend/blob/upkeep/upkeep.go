@@ -9,13 +9,13 @@
 // cancelled. Short periodic steps are not recorded. They follow changes (segmentIndex, pendingQueue) and scan nothing,
 // so that an idle store costs the same at any size.
 //
-// Run starts nine goroutines and waits for them: two pack the journal, and one each runs periodic GC, tiering, the
-// pending queue, merges before uploads, rechecks, the scheduler and the job runner. Each job has its own goroutine. The queue, moves and
-// rewrites each use up to Copiers more.
+// Run starts ten goroutines and waits for them: two pack the journal, and one each runs periodic GC, tiering, the
+// pending queue, merges before uploads, rechecks, urgent orphan sweeps, the scheduler and the job runner. Each job has its own
+// goroutine. The queue, moves and rewrites each use up to Copiers more.
 //
 // Each component serializes its work with its mu; defragmentation uses the compactor's. The lock order is
 //
-//	reencryptor.mu or rechecker.mu
+//	reencryptor.mu, rechecker.mu, or collector.dueMu and then collector.sweepMu
 //	one other component's mu, or migrator.moveLocks of a segment
 //	one segment lock (see segmentLocks), or copyManager.wantMu
 //	segmentIndex.mu or pendingQueue.syncMu
@@ -99,6 +99,18 @@ type Meta interface {
 	SurveyFragments(ctx context.Context, vol fsapi.VolumeID, limit int) (more bool, err error)
 	RestartFragmentSurvey(ctx context.Context, vol fsapi.VolumeID) error
 	FileRange(ctx context.Context, r meta.Region, off, maxBytes int64, maxExtents int) (*meta.FileRange, error)
+	AddLostFile(ctx context.Context, vol fsapi.VolumeID, f meta.LostFile) error
+	HasTombstone(ctx context.Context, id fsapi.SegmentID) (bool, error)
+	PutTombstone(ctx context.Context, id fsapi.SegmentID) error
+	SegmentTombstones(ctx context.Context) ([]fsapi.SegmentID, error)
+	DeleteSegmentTombstones(ctx context.Context, ids []fsapi.SegmentID) error
+	QuarantineOf(ctx context.Context, id fsapi.SegmentID) (q meta.Quarantine, found bool, err error)
+	Quarantined(ctx context.Context, fn func(fsapi.SegmentID, meta.Quarantine)) error
+	PutQuarantine(ctx context.Context, id fsapi.SegmentID, q meta.Quarantine) error
+	EndQuarantine(ctx context.Context, id fsapi.SegmentID) error
+	Timeline(ctx context.Context) (meta.Timeline, error)
+	RecordExamined(ctx context.Context, version uint64, ids []fsapi.DriveID) error
+	EndUndoHold(ctx context.Context) error
 	// Sync makes earlier commits durable. A blob is deleted only after the commit that released it was synced.
 	Sync(ctx context.Context) error
 }
@@ -145,6 +157,12 @@ type Options struct {
 
 	// MustKeep reports whether a dead segment must not be deleted yet. It must be fast. Nil: none is retained.
 	MustKeep func(s *fsapi.Segment) bool
+	// Preserved reports whether a drive has another history, and is left as it is. It must be fast. Nil: none is.
+	Preserved func(id fsapi.DriveID) bool
+	// AddLostFile replaces that of Meta where volumes are open.
+	AddLostFile func(context.Context, fsapi.VolumeID, meta.LostFile) error
+	// AfterCrash has Run begin with an orphan sweep.
+	AfterCrash bool
 
 	// MetadataCopies keeps dead segments on the drives whose copies of the metadata need them. Nil: drives have no copies.
 	MetadataCopies MetadataCopies
@@ -221,6 +239,12 @@ func (o *Options) defaults() {
 	o.LiveRatio = cmp.Or(o.LiveRatio, 0.5)
 	if o.Rand == nil {
 		o.Rand = rand.Int64N
+	}
+	if o.MustKeep == nil {
+		o.MustKeep = func(*fsapi.Segment) bool { return false }
+	}
+	if o.Preserved == nil {
+		o.Preserved = func(fsapi.DriveID) bool { return false }
 	}
 	if o.FlushVolume == nil {
 		o.FlushVolume = func(context.Context, fsapi.VolumeID) error { return nil }
@@ -304,6 +328,7 @@ func (u *Upkeep) Run(ctx context.Context) {
 	}
 	wg.Go(func() { u.runQueue(ctx) })
 	wg.Go(func() { u.rechecker.runRechecks(ctx) })
+	wg.Go(func() { u.runDueSweeps(ctx) })
 	wg.Go(func() { u.runTiering(ctx) })
 	wg.Go(func() { u.runScheduler(ctx) })
 	wg.Go(func() { u.Runner.Run(ctx) })

@@ -182,6 +182,8 @@ type rig struct {
 	storing func()                          // before a relayout walks
 	by      map[fsapi.DriveID]fsapi.DriveID // which drives take the place of which
 
+	durableSeq atomic.Uint64 // that new segment ids carry
+
 	journalMax int64 // of upkeep; 0: the default
 	retryBytes int64 // likewise
 	budget     upkeep.ScrubBudget
@@ -256,6 +258,7 @@ func (r *rig) open() {
 	r.store, err = blob.New(blob.Options{
 		Index: r.meta, Keys: keys, Drives: r.set, Clock: clocktest.FixedTimers(r.clock, 0), Workers: 2,
 		SegmentBytes: 256 << 10, JournalMaxBytes: 64 << 10, RetryBytes: r.retryBytes, Speeds: r.speeds,
+		DurableSeq: r.durableSeq.Load,
 	})
 	if err != nil {
 		r.t.Fatal(err)
@@ -607,7 +610,7 @@ func TestOrphansOfTheProcessBefore(t *testing.T) {
 	}
 	name := r.drives[0].Names()[0]
 	r.drives[0].Damage(name, func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
-	if rep := r.gc(upkeep.GCOptions{SkipDelay: true}); rep.Orphans.Deleted == 0 || len(rep.Orphans.Skipped) != 1 || r.blobs() != 1 {
+	if rep := r.gc(upkeep.GCOptions{SkipDelay: true}); rep.Orphans.Quarantined != 1 || len(rep.Orphans.Skipped) != 1 || r.blobs() != 2 {
 		t.Fatalf("%+v, %d blobs", rep.Orphans, r.blobs())
 	}
 }

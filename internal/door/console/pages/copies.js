@@ -1,5 +1,5 @@
 // One more copy on a new drive, and the copies that are in their grace period.
-import { h, section, sh, time, command } from './dom.js'
+import { h, bytes, section, sh, time, command } from './dom.js'
 import { get, post, mayAdmin } from './api.js'
 import { ask, attempt, toast } from './ask.js'
 
@@ -67,5 +67,17 @@ export function surplusCard(s) {
           'Remove them now',
         ),
       ),
+  )
+}
+
+// quarantineCard shows the space that quarantined data takes, from the status s.
+/** @param {Api.Status} s */
+export function quarantineCard(s) {
+  if (!s.quarantine?.bytes) return null
+  return section(
+    'Quarantined data',
+    h('p', `A crash, rollback or take-over has left ${bytes(s.quarantine.bytes)} on the drives that no file uses.`),
+    h('p', 'See why and how long it is kept: ', command('strake quarantine list')),
+    h('p', 'Delete it now: ', command('strake quarantine release')),
   )
 }

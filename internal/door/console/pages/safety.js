@@ -8,7 +8,7 @@ import { planks, away } from './planks.js'
 import { replaceable, replaceDrive } from './drives.js'
 import { lastDrill } from './drill.js'
 import { kitCard } from './kit.js'
-import { surplusCard } from './copies.js'
+import { quarantineCard, surplusCard } from './copies.js'
 import { headline, verdictCards, reminders } from './verdicts.js'
 import { remedy, withCommands } from './remedies.js'
 
@@ -36,7 +36,7 @@ export default async function open(main, _, signal) {
     const repair = jobs.jobs.find(j => j.state === 'running' && repairs.includes(j.kind))
     put(head, headline(s, open.notices, repair && progress(repair)))
     put(cards, verdictCards(s), chance && card('Chance of loss within a year', chance.odds, chance.why))
-    put(needs, problems(s), surplusCard(s), reminders(s), kitCard(s))
+    put(needs, problems(s), surplusCard(s), quarantineCard(s), reminders(s), kitCard(s))
     put(
       lies,
       whereItLies(

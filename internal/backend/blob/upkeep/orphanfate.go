@@ -1,0 +1,429 @@
+package upkeep
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/blob/adopt"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// A segment without a record is dead only if it has a tombstone, or if this process has issued its id and then abandoned
+// it. Every other one may hold the only copy of something (in doubt keep, D32), and goes one way:
+//
+//  1. It gets a quarantine record, which protects it through the next steps and across a crash.
+//  2. Chunks that files lack are adopted.
+//  3. If it is newer than the metadata, its other chunks go to lost+found.
+//  4. The rest stays until the quarantine ends (quarantine.go). It is then examined once more, and gets a tombstone.
+
+// orphanDelay is the age from which a write that has not been recorded counts as abandoned.
+const orphanDelay = time.Hour
+
+// orphan is a segment that had no record when it was listed.
+type orphan struct {
+	id    fsapi.SegmentID
+	parts adopt.Parts
+
+	recorded    bool // it has one now
+	dead        bool // it has a tombstone, or this process has issued its id
+	inFlight    bool // this process may yet record it
+	quarantined bool
+	quarantine  meta.Quarantine
+}
+
+// isForeign reports whether the error of opening the segment means that it belongs to another store.
+func (o *orphan) isForeign(err error) bool {
+	known := o.dead || o.inFlight || o.recorded
+	return !known && errors.Is(err, blob.ErrForeign) && adopt.IsPermanent(err)
+}
+
+// isUndecodable reports whether the error of opening a segment means that nothing can ever be read from it.
+func (s *orphanSweep) isUndecodable(err error) bool {
+	return errors.Is(err, adopt.ErrTooFewShards) && adopt.IsPermanent(err) && len(s.unlisted) == 0
+}
+
+func (s *orphanSweep) loadOrphan(ctx context.Context, parts adopt.Parts) (o *orphan, err error) {
+	o = &orphan{id: parts.ID(), parts: parts}
+	if _, err = s.o.Meta.Segment(ctx, o.id); !errors.Is(err, fsapi.NotExist) {
+		o.recorded = true
+		return o, err
+	}
+	if o.quarantine, o.quarantined, err = s.o.Meta.QuarantineOf(ctx, o.id); err != nil || o.quarantined {
+		return o, err
+	}
+	if o.dead, err = s.o.Meta.HasTombstone(ctx, o.id); err != nil || o.dead {
+		return o, err
+	}
+	// The metadata cannot go back under an open store. So an id of this process that has no record has never had one.
+	if issued, own := s.o.Store.IssuedAt(o.id); own {
+		o.inFlight = s.o.Clock.Now().Sub(issued) < orphanDelay
+		o.dead = !o.inFlight
+	}
+	return o, nil
+}
+
+func (s *orphanSweep) decideOrphans(ctx context.Context) error {
+	s.fromImage = map[uint64]bool{}
+	for id := range s.orphans {
+		if restart, ahead, known := s.restartAfter(id); known && ahead {
+			s.fromImage[restart] = true
+		}
+	}
+	for i, id := range sortedIDs(s.orphans) {
+		if err := s.progress(int64(i+1), int64(len(s.orphans))); err != nil {
+			return err
+		}
+		o, err := s.loadOrphan(ctx, s.orphans[id])
+		if err != nil {
+			return err
+		}
+		if err := s.decideOrphan(ctx, o); err != nil {
+			return err
+		}
+	}
+	return ctxErr(ctx)
+}
+
+func (s *orphanSweep) decideOrphan(ctx context.Context, o *orphan) error {
+	// What has died here may be live in the history from which a drive was taken over.
+	takenOver := slices.ContainsFunc(s.timeline.TakenOver, o.parts.IsOn)
+	switch {
+	case o.recorded:
+		return nil
+	case o.inFlight:
+		s.report.Waiting += len(o.parts)
+		return nil
+	case o.dead && !takenOver:
+		return s.examine(ctx, o, true)
+	}
+	isNew, q := !o.quarantined, o.quarantine
+	if isNew {
+		q = s.explain(o.parts)
+	}
+	if takenOver && q.Cause != meta.CauseForeign {
+		q.Cause = meta.CauseNewer
+	}
+	q.Bytes = s.bytesOf(o.parts, q.Bytes)
+	if err := s.putQuarantine(ctx, o, q); err != nil {
+		return err
+	}
+	if ended := s.quarantineEnds(&q); isNew || ended || s.needsAnotherLook(&q) {
+		return s.examine(ctx, o, ended)
+	}
+	s.report.Quarantined += len(o.parts)
+	return nil
+}
+
+// explain returns the quarantine record for a segment that is seen for the first time.
+func (s *orphanSweep) explain(parts adopt.Parts) meta.Quarantine {
+	t, q := &s.timeline, meta.Quarantine{Cause: meta.CauseUnknown, Since: s.o.Clock.Now().UTC()}
+	if t.Rewind != nil && slices.ContainsFunc(parts, func(p adopt.Part) bool { return t.Awaits(p.Drive) }) {
+		if q.Cause = meta.CauseNewer; t.Rewind.Rollback {
+			q.Cause = meta.CauseRollback
+		}
+		return q
+	}
+	switch restart, _, known := s.restartAfter(parts.ID()); {
+	case !known:
+	case s.fromImage[restart]:
+		q.Cause = meta.CauseNewer
+	default:
+		q.Cause, q.Restart = meta.CauseCrash, restart
+	}
+	return q
+}
+
+// restartAfter returns the number of the start that followed the run in which a segment was written. ahead means that the
+// segment's writer had durable batches which that start did not find. No crash loses those, so the start was from a disk image
+// or a clone.
+func (s *orphanSweep) restartAfter(id fsapi.SegmentID) (restart uint64, ahead, known bool) {
+	written, starts := blob.SegmentTime(id), s.timeline.Starts
+	for i := len(starts) - 1; i > 0; i-- {
+		began, next := starts[i-1], starts[i]
+		if !written.Before(began.Time.Truncate(time.Millisecond)) {
+			batches, known := blob.BatchesAhead(id, next.Seq)
+			return next.Number, batches > 0, known && written.Before(next.Time.Truncate(time.Millisecond))
+		}
+	}
+	return 0, false, false
+}
+
+// needsAnotherLook reports whether a quarantined segment is worth opening again.
+func (s *orphanSweep) needsAnotherLook(q *meta.Quarantine) bool {
+	switch {
+	case q.Cause == meta.CauseForeign:
+		return false
+	case s.wantsNewFiles(q), q.Damaged: // what has failed may work now
+		return true
+	}
+	return s.rewound || s.request.SkipDelay // files may lack other chunks now
+}
+
+func (s *orphanSweep) wantsNewFiles(q *meta.Quarantine) bool {
+	return q.Cause == meta.CauseNewer || q.Cause != "" && s.request.Quarantine == RestoreQuarantine
+}
+
+// examine reads a segment's directory, and adopts what is wanted. If nothing is, and mayDelete is set, it deletes the segment.
+func (s *orphanSweep) examine(ctx context.Context, o *orphan, mayDelete bool) error {
+	if o.dead && s.adoptOnly && !s.rewound {
+		return nil
+	}
+	c, err := s.adopter.Examine(ctx, o.parts)
+	if err != nil {
+		return s.decideUnopened(ctx, o, mayDelete, err)
+	}
+	// Without a rewind, a chunk on an unreachable drive is most likely still there. And a request to delete a dead segment may
+	// yet take effect.
+	ownerAsks := s.rewound || s.request.Quarantine == RestoreQuarantine
+	if c.AwaitsDrive() && (o.dead || !ownerAsks) {
+		s.report.Waiting += len(o.parts)
+		return nil
+	}
+	newFiles := s.wantsNewFiles(&o.quarantine) && c.UnknownShare() > 0 && !mayDelete
+	switch {
+	case c.IsNeeded() || newFiles:
+		return s.adoptSegment(ctx, o, c, newFiles)
+	case mayDelete:
+		return s.deleteOrphan(ctx, o.parts)
+	}
+	s.report.Quarantined += len(o.parts)
+	q := o.quarantine
+	if q.Damaged = false; q.Cause == meta.CauseNewer { // the store has all its chunks
+		q.Cause = meta.CauseUnknown
+	}
+	return s.putQuarantine(ctx, o, q)
+}
+
+// adoptSegment adopts from a segment, and ends its quarantine unless something in it must still be kept.
+func (s *orphanSweep) adoptSegment(ctx context.Context, o *orphan, c *adopt.Candidate, newFiles bool) error {
+	wasDead := o.dead
+	if wasDead { // this takes back the tombstone
+		q := meta.Quarantine{Cause: meta.CauseUnknown, Since: s.o.Clock.Now().UTC(), Bytes: s.bytesOf(o.parts, nil)}
+		if err := s.putQuarantine(ctx, o, q); err != nil {
+			return err
+		}
+	}
+	s.keptChanged = true
+	if err := s.adopter.Adopt(ctx, c, newFiles); err != nil {
+		s.report.Quarantined += len(o.parts)
+		return s.notAdopted(ctx, o.id, err)
+	}
+	if c.Unidentified != nil {
+		s.problem(unknownSegmentText(o.id, c.Unidentified))
+	}
+	if newFiles {
+		s.report.Restored++
+	}
+	s.report.Adopted += len(o.parts)
+	s.counters.adopted.Add(uint64(len(o.parts)))
+	s.o.Log.Info("adopted a segment that the metadata did not know", "segment", o.id, "lost+found", newFiles)
+
+	left := c.UnknownShare()
+	if undoNeeds := s.timeline.Hold.Active(); wasDead || left == 0 && !undoNeeds {
+		return s.endQuarantine(ctx, o.id)
+	}
+	q := o.quarantine
+	if q.Damaged, q.Bytes = false, maps.Clone(q.Bytes); left == 0 {
+		q.Cause = meta.CauseRollback
+	}
+	for id, n := range q.Bytes {
+		q.Bytes[id] = int64(left * float64(n))
+	}
+	return s.putQuarantine(ctx, o, q)
+}
+
+// notAdopted reports why a segment stays in quarantine although it is wanted. It returns only the error of ctx.
+func (s *orphanSweep) notAdopted(ctx context.Context, id fsapi.SegmentID, why error) error {
+	if ctx.Err() != nil || errors.Is(why, adopt.ErrKeyDestroyed) { // the owner wanted that content gone
+		return ctxErr(ctx)
+	}
+	if isTransient(why) {
+		s.report.Unfinished = true
+		s.driveEvents.Add(1)
+	}
+	if s.request.Quarantine == RestoreQuarantine {
+		s.report.Skipped = append(s.report.Skipped, SkippedItem{Segment: id, Err: why})
+	}
+	s.problem(unknownSegmentText(id, why))
+	return nil
+}
+
+// isTransient reports whether an adoption that has failed may succeed soon without anybody's help.
+func isTransient(err error) bool {
+	switch fsapi.KindOf(err) {
+	case fsapi.ReadOnly, fsapi.NotDir, fsapi.Quota, fsapi.NotSupported, fsapi.Precondition:
+		return false
+	}
+	return !adopt.IsPermanent(err) && !errors.Is(err, blob.ErrNoKey)
+}
+
+func unknownSegmentText(id fsapi.SegmentID, err error) string {
+	return fmt.Sprintf("segment %v, which no restored record knows: %v", id, err)
+}
+
+// decideUnopened handles a segment whose directory could not be read.
+func (s *orphanSweep) decideUnopened(ctx context.Context, o *orphan, mayDelete bool, why error) error {
+	tooFew := errors.Is(why, adopt.ErrTooFewShards)
+	switch {
+	case ctx.Err() != nil:
+		return ctxErr(ctx)
+	case s.isUndecodable(why) && mayDelete:
+		return s.deleteOrphan(ctx, o.parts)
+	case fsapi.KindOf(why) == fsapi.NotExist && o.dead: // Collect has deleted it since the listing
+		return nil
+	case !tooFew && adopt.IsPermanent(why):
+		return s.decideDamaged(ctx, o, why)
+	}
+	if s.wantsNewFiles(&o.quarantine) || s.rewound && isTransient(why) {
+		if err := s.notAdopted(ctx, o.id, why); err != nil {
+			return err
+		}
+	}
+	if !tooFew {
+		return s.keep(ctx, o.parts, why)
+	}
+	s.report.Waiting += len(o.parts)
+	if o.dead || o.quarantine.Cause == meta.CauseCrash {
+		return nil
+	}
+	q := o.quarantine
+	q.Damaged = true // the other shards may be on the drives of another store
+	return s.putQuarantine(ctx, o, q)
+}
+
+// decideDamaged handles a segment whose directory is damaged in every copy, or sealed with another store's key. Nothing
+// says what it holds, so it is deleted only on request.
+func (s *orphanSweep) decideDamaged(ctx context.Context, o *orphan, why error) error {
+	q, action := o.quarantine, s.request.Quarantine
+	if o.isForeign(why) {
+		if s.rewound && q.Cause != meta.CauseForeign && errors.Is(why, blob.ErrMaybeForeign) {
+			if err := s.salvage(ctx, o, s.wantsNewFiles(&q), why); err != nil {
+				return s.keep(ctx, o.parts, err)
+			}
+		}
+		q.Cause = meta.CauseForeign
+		if action == ReleaseForeign {
+			s.unreadable = append(s.unreadable, o.parts)
+		} else {
+			s.report.Quarantined += len(o.parts)
+		}
+		return s.putQuarantine(ctx, o, q)
+	}
+	old := s.oldEnough(o.parts, s.request.SkipDelay)
+	deleting := s.request.DeleteUnreadable && old || o.quarantined && action.releases()
+	if o.quarantined {
+		// DeleteUnreadable asks to delete what cannot be read, so all that can is saved first.
+		newFiles := !action.releases() && (s.wantsNewFiles(&q) || deleting)
+		if !q.Salvaged && (newFiles || deleting || s.rewound) {
+			if err := s.salvage(ctx, o, newFiles, why); err != nil {
+				return s.keep(ctx, o.parts, err)
+			}
+			q.Salvaged = newFiles
+		}
+		q.Damaged = true
+		if err := s.putQuarantine(ctx, o, q); err != nil {
+			return err
+		}
+	}
+	switch {
+	case deleting && o.quarantined && len(s.unlisted) > 0: // the tombstone would also condemn an intact copy there
+		return s.keep(ctx, o.parts, fsapi.Errorf(fsapi.Precondition, "it cannot be read, and a drive that may have another copy is unreachable"))
+	case deleting:
+		s.unreadable = append(s.unreadable, o.parts)
+		return nil
+	case !old:
+		s.report.Waiting += len(o.parts)
+		return nil
+	}
+	return s.keep(ctx, o.parts, withUnreadableHint(why))
+}
+
+// salvage rewrites the readable frames of a damaged segment, and reports the outcome.
+func (s *orphanSweep) salvage(ctx context.Context, o *orphan, newFiles bool, damage error) error {
+	summary, err := s.adopter.Salvage(ctx, o.parts, newFiles)
+	text := unknownSegmentText(o.id, errors.Join(damage, err))
+	if summary != "" {
+		text += "\n" + summary
+		s.report.Restored++
+	}
+	s.problem(text)
+	if err != nil && isTransient(err) {
+		s.report.Unfinished = true
+	}
+	return err
+}
+
+// oldEnough reports whether nobody can still be writing a segment. Segments of this process are aged by the monotonic
+// clock. skipDelay applies only to those of earlier processes.
+func (gc *collector) oldEnough(parts adopt.Parts, skipDelay bool) bool {
+	if made, ok := gc.o.Store.IssuedAt(parts.ID()); ok {
+		return gc.o.Clock.Now().Sub(made) >= orphanDelay
+	}
+	at := blob.SegmentTime(parts.ID())
+	if skipDelay && at.Before(gc.started) {
+		return true
+	}
+	cutoff := gc.o.Ages().Cutoff(orphanDelay)
+	return !at.After(cutoff) && !slices.ContainsFunc(parts, func(p adopt.Part) bool { return p.Blob.Created.After(cutoff) })
+}
+
+// deleteUnreadable deletes the segments in s.unreadable to which a full metadata scan finds no reference.
+func (s *orphanSweep) deleteUnreadable(ctx context.Context) error {
+	if len(s.unreadable) == 0 {
+		return nil
+	}
+	ids := map[fsapi.SegmentID]bool{}
+	for _, parts := range s.unreadable {
+		ids[parts.ID()] = true
+	}
+	referrers, err := s.o.Meta.ReferencedSegments(ctx, ids)
+	if err != nil {
+		return err
+	}
+	for _, parts := range s.unreadable {
+		if referrer, ok := referrers[parts.ID()]; ok {
+			err = s.keep(ctx, parts, fsapi.Errorf(fsapi.Corrupt, "it has no record and cannot be read, and %s: run fsck", referrer))
+		} else {
+			s.o.Log.Warn("deleting an orphan that cannot be read: nothing in the metadata refers to it", "segment", parts.ID())
+			before := s.report.Deleted
+			err = s.deleteOrphan(ctx, parts)
+			s.report.Unreadable += s.report.Deleted - before
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// deleteOrphan records that a segment is dead, and deletes the parts that were found.
+func (s *orphanSweep) deleteOrphan(ctx context.Context, found adopt.Parts) error {
+	if s.adoptOnly {
+		return nil
+	}
+	unlock, err := s.mu.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	defer s.quarantineUse.invalidate()
+	if err := s.o.Meta.PutTombstone(ctx, found.ID()); err != nil {
+		return s.keep(ctx, found, err)
+	}
+	parts := make([]blob.PartBlob, len(found))
+	for i := range found {
+		parts[i] = found[i].PartBlob
+	}
+	out, err := s.deleteDead(ctx, blob.Dead, &fsapi.Segment{ID: found.ID()}, parts)
+	s.countDeleted(out)
+	if err := errors.Join(err, out.Failed); err != nil {
+		return s.keep(ctx, found, err)
+	}
+	return nil
+}

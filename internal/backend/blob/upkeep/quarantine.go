@@ -1,0 +1,323 @@
+package upkeep
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"reflect"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/blob/adopt"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// QuarantineTime is how long a segment stays in quarantine, and how long a meta.UndoHold lasts.
+const QuarantineTime = 30 * 24 * time.Hour
+
+// The leftovers of earlier crashes may take 1/crashShareDivisor of a drive.
+const crashShareDivisor = 16
+
+// QuarantineAction is the owner's decision about all quarantined segments. The zero value leaves them to their time.
+type QuarantineAction uint8
+
+// The actions.
+const (
+	// RestoreQuarantine puts the content that the store does not have into lost+found.
+	RestoreQuarantine QuarantineAction = iota + 1
+	// ReleaseQuarantine deletes this store's quarantined segments, and ends the meta.UndoHold.
+	ReleaseQuarantine
+	// ReleaseForeign also deletes the segments of other stores.
+	ReleaseForeign
+)
+
+func (a QuarantineAction) releases() bool { return a == ReleaseQuarantine || a == ReleaseForeign }
+
+// expires reports whether a quarantine ends by itself. That of newer files ends when they are in lost+found.
+func expires(q *meta.Quarantine) bool {
+	return q.Cause != meta.CauseForeign && q.Cause != meta.CauseNewer && !q.Damaged
+}
+
+// quarantineStart returns when the time of a quarantine began. A hold starts it again, since the history that was left may
+// have adopted the segment.
+func quarantineStart(q *meta.Quarantine, hold meta.UndoHold) time.Time {
+	if hold.Since.After(q.Since) {
+		return hold.Since
+	}
+	return q.Since
+}
+
+// quarantineEnds reports whether this sweep may delete a quarantined segment.
+func (s *orphanSweep) quarantineEnds(q *meta.Quarantine) bool {
+	switch action := s.request.Quarantine; {
+	case s.adoptOnly, action == RestoreQuarantine:
+		return false
+	case q.Cause == meta.CauseForeign:
+		return action == ReleaseForeign
+	case action.releases():
+		return true
+	}
+	return expires(q) && s.o.Ages().Since(quarantineStart(q, s.timeline.Hold)) >= QuarantineTime
+}
+
+func (s *orphanSweep) endHoldIfDue(ctx context.Context) error {
+	hold := s.timeline.Hold
+	if !hold.Active() || !s.quarantineEnds(&meta.Quarantine{Since: hold.Since}) {
+		return nil
+	}
+	defer s.quarantineUse.invalidate()
+	s.timeline.Hold, s.keptChanged = meta.UndoHold{}, true
+	return s.o.Meta.EndUndoHold(ctx)
+}
+
+// putQuarantine stores an orphan's quarantine record, if it has changed.
+func (s *orphanSweep) putQuarantine(ctx context.Context, o *orphan, q meta.Quarantine) error {
+	if o.quarantined && reflect.DeepEqual(q, o.quarantine) {
+		return nil
+	}
+	defer s.quarantineUse.invalidate()
+	o.quarantine, o.quarantined, o.dead = q, true, false
+	return s.o.Meta.PutQuarantine(ctx, o.id, q)
+}
+
+func (s *orphanSweep) endQuarantine(ctx context.Context, id fsapi.SegmentID) error {
+	defer s.quarantineUse.invalidate()
+	return s.o.Meta.EndQuarantine(ctx, id)
+}
+
+// bytesOf returns the sizes of parts by drive. It keeps those entries of earlier whose drives could not be listed.
+func (s *orphanSweep) bytesOf(parts adopt.Parts, earlier DriveBytes) DriveBytes {
+	bytes := DriveBytes{}
+	for _, p := range parts {
+		bytes[p.Drive] += p.Size
+	}
+	for id, n := range earlier {
+		if slices.Contains(s.unlisted, id) {
+			bytes[id] = n
+		}
+	}
+	return bytes
+}
+
+// reviewQuarantined handles those of ids that the listing did not find as orphans: they were adopted in part, are on
+// unreachable drives, or are gone.
+func (s *orphanSweep) reviewQuarantined(ctx context.Context, ids []fsapi.SegmentID) error {
+	for _, id := range ids {
+		if s.orphans[id] != nil {
+			continue
+		}
+		if err := s.reviewUnlisted(ctx, id); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *orphanSweep) reviewUnlisted(ctx context.Context, id fsapi.SegmentID) error {
+	q, found, err := s.o.Meta.QuarantineOf(ctx, id)
+	if err != nil || !found {
+		return err
+	}
+	seg, err := s.o.Meta.Segment(ctx, id)
+	switch {
+	case err == nil:
+		return s.reviewAdopted(ctx, &orphan{id: id, recorded: true, quarantined: true, quarantine: q}, &seg)
+	case !errors.Is(err, fsapi.NotExist):
+		return err
+	case len(s.bytesOf(nil, q.Bytes)) > 0: // it waits for its drive
+		s.report.Waiting++
+		return nil
+	}
+	return s.endQuarantine(ctx, id) // if it turns up again, it is quarantined again
+}
+
+// reviewAdopted ends the quarantine of a recorded segment, or completes its adoption.
+func (s *orphanSweep) reviewAdopted(ctx context.Context, o *orphan, seg *fsapi.Segment) error {
+	if s.quarantineEnds(&o.quarantine) { // from now on it is collected like any other
+		s.keptChanged = true
+		return s.endQuarantine(ctx, o.id)
+	}
+	if !s.wantsNewFiles(&o.quarantine) {
+		return nil
+	}
+	c, err := s.adopter.ExamineRecorded(ctx, seg)
+	if err != nil {
+		return s.notAdopted(ctx, o.id, err)
+	}
+	return s.adoptSegment(ctx, o, c, c.UnknownShare() > 0)
+}
+
+// boundCrashLeftovers keeps repeated crashes from filling a drive. Where their leftovers exceed their share, it deletes
+// the oldest. Those of the latest crash always stay, because a start from a disk image can look the same.
+func (s *orphanSweep) boundCrashLeftovers(ctx context.Context) error {
+	if s.adoptOnly || s.request.Quarantine != 0 {
+		return nil
+	}
+	var leftovers []*orphan
+	excess := DriveBytes{}
+	err := s.o.Meta.Quarantined(ctx, func(id fsapi.SegmentID, q meta.Quarantine) {
+		undoNeeds := s.timeline.Hold.Since.After(q.Since)
+		if q.Cause == meta.CauseCrash && !q.Damaged && !undoNeeds && s.orphans[id] != nil {
+			leftovers = append(leftovers, &orphan{id: id, quarantine: q})
+			excess.Add(1, q.Bytes)
+		}
+	})
+	if err != nil || len(leftovers) == 0 {
+		return err
+	}
+	for id := range excess {
+		c, err := s.o.Drives.Capacity(ctx, id)
+		if excess[id] -= c.Total / crashShareDivisor; err != nil || c.Total == 0 { // its size is unknown or unlimited
+			excess[id] = 0
+		}
+	}
+	slices.SortStableFunc(leftovers, func(a, b *orphan) int { return cmp.Compare(a.quarantine.Restart, b.quarantine.Restart) })
+	latest := leftovers[len(leftovers)-1].quarantine.Restart
+	for _, l := range leftovers {
+		parts := s.orphans[l.id]
+		if l.quarantine.Restart == latest || !slices.ContainsFunc(parts, func(p adopt.Part) bool { return excess[p.Drive] > 0 }) {
+			continue
+		}
+		excess.Add(-1, l.quarantine.Bytes)
+		o, err := s.loadOrphan(ctx, parts)
+		if err != nil {
+			return err
+		}
+		if o.recorded {
+			continue
+		}
+		s.o.Log.Info("the leftovers of crashes take too much of a drive: deleting one of the oldest", "segment", o.id)
+		s.report.Quarantined = max(0, s.report.Quarantined-len(parts))
+		if err := s.examine(ctx, o, true); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// quarantineIfHeld reports whether a dead segment must stay on its drives, and then updates its quarantine record.
+func (gc *collector) quarantineIfHeld(ctx context.Context, s *fsapi.Segment) (held bool, err error) {
+	q, found, err := gc.o.Meta.QuarantineOf(ctx, s.ID)
+	if err != nil {
+		return false, err
+	}
+	if !found {
+		t, err := gc.o.Meta.Timeline(ctx)
+		if err != nil || !t.Hold.Covers(s.ID) {
+			return false, err
+		}
+		q = meta.Quarantine{Cause: meta.CauseRollback, Since: t.Hold.Since}
+	}
+	q.Bytes = DriveBytes{}
+	for _, p := range blob.PartsOf(s.Size, s.Copies...) {
+		q.Bytes[p.Drive] += p.Size
+	}
+	defer gc.quarantineUse.invalidate()
+	return true, gc.o.Meta.PutQuarantine(ctx, s.ID, q)
+}
+
+// QuarantineGroup sums up the quarantined segments of one cause.
+type QuarantineGroup struct {
+	Cause    meta.QuarantineCause
+	Segments int64
+	Bytes    DriveBytes
+	// Until is the earliest time at which the first of them is deleted; zero: they stay until they are released.
+	Until time.Time
+}
+
+// QuarantineUse is what the quarantine holds.
+type QuarantineUse struct {
+	Groups []QuarantineGroup
+	// HoldUntil is the end of the meta.UndoHold, or zero.
+	HoldUntil time.Time
+}
+
+// isDue reports whether a sweep may find something to end at the time now.
+func (u *QuarantineUse) isDue(now time.Time) bool {
+	passed := func(t time.Time) bool { return !t.IsZero() && !t.After(now) }
+	return passed(u.HoldUntil) || slices.ContainsFunc(u.Groups, func(g QuarantineGroup) bool { return passed(g.Until) })
+}
+
+// quarantineCache spares status a scan of the quarantine records. Safe for concurrent use.
+type quarantineCache struct {
+	valid atomic.Bool
+	mu    sync.Mutex
+	use   QuarantineUse // guarded by mu
+	at    time.Time     // of the scan; guarded by mu
+}
+
+// quarantineCacheAge bounds how long a follower, which changes nothing itself, shows an old result.
+const quarantineCacheAge = time.Hour
+
+func (c *quarantineCache) invalidate() { c.valid.Store(false) }
+
+// QuarantineUse returns what the sweeps have found so far. The caller must not modify it. Safe for concurrent use.
+func (gc *collector) QuarantineUse(ctx context.Context) (QuarantineUse, error) {
+	c, now := &gc.quarantineUse, gc.o.Clock.Now()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.valid.Swap(true) && isRecent(now, c.at, quarantineCacheAge) {
+		return c.use, nil
+	}
+	use, err := gc.scanQuarantine(ctx)
+	if c.use, c.at = use, now; err != nil {
+		c.invalidate()
+	}
+	return use, err
+}
+
+func (gc *collector) scanQuarantine(ctx context.Context) (use QuarantineUse, err error) {
+	t, err := gc.o.Meta.Timeline(ctx)
+	if err != nil {
+		return use, err
+	}
+	if t.Hold.Active() {
+		use.HoldUntil = t.Hold.Since.Add(QuarantineTime)
+	}
+	err = gc.o.Meta.Quarantined(ctx, func(_ fsapi.SegmentID, q meta.Quarantine) {
+		var until time.Time
+		if expires(&q) {
+			until = quarantineStart(&q, t.Hold).Add(QuarantineTime)
+		}
+		i := slices.IndexFunc(use.Groups, func(g QuarantineGroup) bool { return g.Cause == q.Cause && g.Until.IsZero() == until.IsZero() })
+		if i < 0 {
+			i, use.Groups = len(use.Groups), append(use.Groups, QuarantineGroup{Cause: q.Cause, Bytes: DriveBytes{}, Until: until})
+		}
+		g := &use.Groups[i]
+		g.Segments++
+		g.Bytes.Add(1, q.Bytes)
+		if until.Before(g.Until) {
+			g.Until = until
+		}
+	})
+	return use, err
+}
+
+// keptSet has the recorded segments that would go into quarantine if they died. Their dead bytes are not free space, and
+// compacting them would only take more. It is immutable, and nil is empty.
+type keptSet struct {
+	hold    meta.UndoHold
+	adopted map[fsapi.SegmentID]bool
+}
+
+func (k *keptSet) has(id fsapi.SegmentID) bool {
+	return k != nil && (k.hold.Covers(id) || k.adopted[id])
+}
+
+func loadKeptSet(ctx context.Context, m Meta) (*keptSet, error) {
+	t, err := m.Timeline(ctx)
+	if err != nil {
+		return nil, err
+	}
+	k := &keptSet{hold: t.Hold, adopted: map[fsapi.SegmentID]bool{}}
+	err = m.Quarantined(ctx, func(id fsapi.SegmentID, q meta.Quarantine) {
+		if q.Cause != meta.CauseForeign && !k.hold.Covers(id) {
+			k.adopted[id] = true
+		}
+	})
+	return k, err
+}

@@ -1,0 +1,164 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/cluster/route"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/units"
+	"github.com/strakefs/strake/internal/door/rest"
+)
+
+// quarantine describes this group's quarantine.
+func (h *Metadata) quarantine(ctx context.Context) (api.Quarantine, error) {
+	use, err := h.upkeep.QuarantineUse(ctx)
+	out := api.Quarantine{Items: []api.QuarantinedData{}, UndoUntil: use.HoldUntil}
+	for _, g := range use.Groups {
+		item := api.QuarantinedData{Cause: string(g.Cause), Segments: g.Segments, Until: g.Until}
+		for id, bytes := range g.Bytes {
+			if bytes > 0 && h.drives.Recorded(id) {
+				item.Bytes, item.Drives = item.Bytes+bytes, append(item.Drives, h.drives.Label(id))
+			}
+		}
+		if slices.Sort(item.Drives); item.Bytes > 0 {
+			out.Bytes, out.Items = out.Bytes+item.Bytes, append(out.Items, item)
+		}
+	}
+	return out, err
+}
+
+func addQuarantine(sum *api.Quarantine, group uint32, q *api.Quarantine) {
+	sum.Bytes += q.Bytes
+	for _, item := range q.Items {
+		item.Group = group
+		sum.Items = append(sum.Items, item)
+	}
+	if q.UndoUntil.After(sum.UndoUntil) {
+		sum.UndoUntil = q.UndoUntil
+	}
+}
+
+// Quarantine sums up the quarantine of this group, and of the further groups whose statuses are given by number. It
+// returns nil if there is nothing to show.
+func (h *AllGroups) Quarantine(ctx context.Context, groups map[uint32]*api.Status) *api.Quarantine {
+	sum, _ := h.metadata.quarantine(ctx) // status must work on damaged metadata
+	for _, number := range slices.Sorted(maps.Keys(groups)) {
+		if g := groups[number]; g != nil && g.Quarantine != nil {
+			addQuarantine(&sum, number, g.Quarantine)
+		}
+	}
+	if sum.Bytes == 0 && sum.UndoUntil.IsZero() {
+		return nil
+	}
+	return &sum
+}
+
+func (h *AllGroups) listQuarantine(ctx context.Context, _ api.Empty) (api.Quarantine, error) {
+	if !h.metadata.drives.Guard.ReadOnly() { // the last sweep may be a day old
+		if _, err := h.metadata.upkeep.Reconcile(ctx, upkeep.Observer{}); meta.IgnoreQueued(err) != nil {
+			return api.Quarantine{}, err
+		}
+	}
+	sum, err := h.metadata.quarantine(ctx)
+	if err != nil {
+		return sum, err
+	}
+	answers := route.Each(ctx, h.routes, func(_ uint32, c *client.Client) (api.Quarantine, error) {
+		return client.Invoke(ctx, c, apiv1.ListQuarantine, api.Empty{})
+	})
+	for i := range answers {
+		addQuarantine(&sum, answers[i].Group, &answers[i].Value)
+	}
+	return sum, route.Failures(answers)
+}
+
+func (h *AllGroups) restoreQuarantine(ctx context.Context, req api.Empty) (api.QuarantineReport, error) {
+	return h.sweepQuarantine(ctx, upkeep.RestoreQuarantine, func(_ uint32, c *client.Client) (api.QuarantineReport, error) {
+		return client.Invoke(ctx, c, apiv1.RestoreQuarantine, req)
+	})
+}
+
+// releaseQuarantine names what it will delete, and asks for confirmation.
+func (h *AllGroups) releaseQuarantine(ctx context.Context, req api.QuarantineRelease) (api.QuarantineReport, error) {
+	q, err := h.listQuarantine(ctx, api.Empty{})
+	if err != nil {
+		return api.QuarantineReport{}, err
+	}
+	var foreign int64
+	for _, item := range q.Items {
+		if item.Cause == string(meta.CauseForeign) {
+			foreign += item.Bytes
+		}
+	}
+	var losses []string
+	if own := q.Bytes - foreign; own > 0 {
+		losses = append(losses, fmt.Sprintf("%s of quarantined data are deleted for good.", units.FormatSize(own)))
+	}
+	if !q.UndoUntil.IsZero() {
+		losses = append(losses, "Undoing the last rollback or recovery will no longer bring back all files.")
+	}
+	action := upkeep.ReleaseQuarantine
+	if req.Foreign && foreign > 0 {
+		action = upkeep.ReleaseForeign
+		losses = append(losses, fmt.Sprintf("%s of another store's data are deleted for good.", units.FormatSize(foreign)))
+	}
+	if err := rest.Confirm(ctx, losses...); err != nil {
+		return api.QuarantineReport{}, err
+	}
+	return h.sweepQuarantine(ctx, action, func(_ uint32, c *client.Client) (api.QuarantineReport, error) {
+		return client.Invoke(ctx, c, apiv1.ReleaseQuarantine, req)
+	})
+}
+
+// sweepQuarantine applies an action in this group, and calls inGroup for each further one.
+func (h *AllGroups) sweepQuarantine(
+	ctx context.Context, action upkeep.QuarantineAction, inGroup func(uint32, *client.Client) (api.QuarantineReport, error),
+) (api.QuarantineReport, error) {
+	r, err := h.metadata.upkeep.SweepOrphans(ctx, upkeep.GCOptions{Quarantine: action})
+	out := api.QuarantineReport{Restored: int64(r.Restored), FreedBytes: r.Bytes, Kept: []string{}}
+	if err != nil {
+		return out, err
+	}
+	if err := h.metadata.meta.Sync(ctx); err != nil {
+		return out, err
+	}
+	for _, item := range r.Skipped {
+		out.Kept = append(out.Kept, item.String())
+	}
+	left, err := h.metadata.quarantine(ctx)
+	if out.LeftBytes = left.Bytes; err != nil {
+		return out, err
+	}
+	answers := route.Each(ctx, h.routes, inGroup)
+	for _, a := range answers {
+		out.Restored, out.FreedBytes, out.LeftBytes = out.Restored+a.Value.Restored, out.FreedBytes+a.Value.FreedBytes, out.LeftBytes+a.Value.LeftBytes
+		for _, why := range a.Value.Kept {
+			out.Kept = append(out.Kept, fmt.Sprintf("group %d: %s", a.Group, why))
+		}
+	}
+	return out, partialFailure(route.Failures(answers))
+}
+
+// quarantineLosses describes the quarantined data on a drive, which no evacuation or rebuild moves.
+func (h *Drives) quarantineLosses(ctx context.Context, id fsapi.DriveID) []string {
+	use, _ := h.upkeep.QuarantineUse(ctx) // damaged metadata must not keep a dead drive in the store
+	var bytes int64
+	for _, g := range use.Groups {
+		if g.Cause != meta.CauseCrash {
+			bytes += g.Bytes[id]
+		}
+	}
+	if bytes == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("Drive %s has %s of quarantined data, which stay on it and are not moved. "+
+		"Keep the drive as it is if you may want them back, or want to undo a rollback: see 'strake quarantine list'.", h.drives.Label(id), units.FormatSize(bytes))}
+}
