@@ -55,7 +55,7 @@ type driveAddCmd struct {
 	Deadline     time.Duration `help:"Timeout of a request." placeholder:"TIME"`
 	Spindown     bool          `help:"Let the disk spin down: background jobs use it only in batches, and reads prefer other copies."`
 	Cache        sizeFlag      `help:"Size of the local disk cache for reads from this drive." placeholder:"SIZE"`
-	TakeOver     bool          `help:"Use a location that belongs to another store or another copy of this one, which is gone for good: two stores in one location destroy each other's data. Nothing is removed from it."`
+	TakeOver     bool          `help:"Use a location that belongs to another store or another copy of this one, which can then no longer use it. Another store's files do not appear here, but stay readable with its recovery kit."`
 }
 
 func (c *driveAddCmd) Run(g *globals) error {
@@ -127,7 +127,7 @@ type driveSetCmd struct {
 	driveSettings
 	bucketKeyFlags
 	ForgetKeys bool `help:"Remove the stored keys of a bucket. The server then looks for credentials in its environment."`
-	TakeOver   bool `help:"Reclaim its location from another store, or another copy of this one, that took it over. On a server that is read-only after a rollback: keep the present metadata, and claim all drives. For a drive with newer metadata than the store was recovered from: discard that metadata."`
+	TakeOver   bool `help:"Reclaim its location from another store, or another copy of this one, that took it over. On a server that is read-only after a rollback: keep the present metadata, and claim all drives. For a drive with newer metadata than the store was recovered from: give up that metadata, which the drive keeps for 30 days."`
 	yesFlag
 }
 

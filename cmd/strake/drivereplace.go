@@ -18,7 +18,7 @@ type driveReplaceCmd struct {
 	driveSettings
 	bucketKeyFlags
 	SameDisk bool `help:"Allow a location on the same disk as the old drive, or on the system disk."`
-	TakeOver bool `help:"Claim a place that belongs to another store or another copy of this one, which is gone for good: two stores in one place destroy each other's data."`
+	TakeOver bool `help:"Claim a place that belongs to another store or another copy of this one, which can then no longer use it. Another store's files stay readable with its recovery kit."`
 	yesFlag
 }
 

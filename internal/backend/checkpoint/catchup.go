@@ -102,10 +102,16 @@ func (j *catchUpPass) run(ctx context.Context) error {
 	if err := j.list(ctx); err != nil {
 		return err
 	}
+	if err := j.outrankAbandoned(ctx); err != nil {
+		return err
+	}
 	if j.full {
 		if err := j.dropHistory(ctx); err != nil {
 			return err
 		}
+	}
+	if err := j.updatePins(ctx); err != nil {
+		return err
 	}
 	for {
 		if !p.listed || s.drives[p.d.Info().ID] != p {
@@ -143,11 +149,13 @@ func (j *catchUpPass) list(ctx context.Context) error {
 	}
 	found, base, epoch := map[blobID]storedBlob{}, s.base, s.epoch
 	var measured drive.Capacity
-	err := j.unlocked(func() error {
+	var pins []pin
+	err := j.unlocked(func() (err error) {
 		if measure {
 			measured, _ = p.d.Capacity(ctx) // zero: not known
 		}
-		return listBlobs(ctx, p.d, func(o blobID, size int64) { found[o] = storedBlob{size: size} })
+		pins, err = listBlobs(ctx, p.d, func(o blobID, size int64) { found[o] = storedBlob{size: size} })
+		return err
 	})
 	if err != nil {
 		return err
@@ -163,7 +171,7 @@ func (j *catchUpPass) list(ctx context.Context) error {
 	if s.inLog(p.suspect) {
 		delete(found, p.suspect)
 	}
-	p.blobs, p.listed, p.measured = found, true, measured
+	p.blobs, p.pins, p.listed, p.measured = found, pins, true, measured
 	s.publish()
 	return nil
 }
@@ -361,6 +369,7 @@ func (j *catchUpPass) deleteExpired(ctx context.Context) error {
 		history[o], p.blobs[o] = b, b
 	}
 	expired, left := keep.expiredBlobs(history)
+	expired = j.withoutPinned(expired)
 	if isBucket(p.d) && !j.full && len(expired) < mergedPerDelete && !slices.ContainsFunc(expired, func(o blobID) bool {
 		return o.kind != kindGroup || o.epoch != keep.base.epoch || o.last <= keep.base.last
 	}) {
@@ -396,7 +405,10 @@ func (j *catchUpPass) putKeyring(ctx context.Context) error {
 	var now []byte
 	err := j.unlocked(func() error {
 		if was == "" && o.SalvageKeys != nil {
-			copies, _ := readKeyrings(ctx, []drive.Drive{p.d}) // an unreadable copy must be replaced
+			copies, err := readKeyrings(ctx, []drive.Drive{p.d})
+			if fsapi.IsInaccessible(err) { // it may be intact, and have keys that no other has (D28)
+				return err
+			}
 			for _, found := range copies {
 				if err := o.SalvageKeys(ctx, found); err != nil {
 					return err
@@ -417,12 +429,15 @@ func (j *catchUpPass) putKeyring(ctx context.Context) error {
 	return err
 }
 
-// listBlobs calls fn for every checkpoint and group on a drive, with its size.
-func listBlobs(ctx context.Context, d drive.Drive, fn func(blobID, int64)) error {
-	return d.List(ctx, Prefix, "", func(b drive.Blob) error {
+// listBlobs calls fn for every checkpoint and group on a drive, with its size. It returns the drive's pins.
+func listBlobs(ctx context.Context, d drive.Drive, fn func(blobID, int64)) (pins []pin, err error) {
+	err = d.List(ctx, Prefix, "", func(b drive.Blob) error {
 		if o, ok := parseName(b.Name); ok {
 			fn(o, b.Size)
+		} else if p, ok := parsePin(b.Name); ok {
+			pins = append(pins, p)
 		}
 		return nil
 	})
+	return pins, err
 }

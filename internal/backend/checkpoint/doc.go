@@ -2,7 +2,7 @@
 // of all keys at one batch plus the later batches in blobs called groups. A Shipper tails an engine and writes the log;
 // Restore reads it back. FORMAT.md specifies the bytes.
 //
-// It owns the blobs under meta/, their format, and when a checkpoint replaces an older one. It must not know what keys
+// It owns the blobs under meta/ and former/, their format, and when a checkpoint replaces an older one. It must not know what keys
 // mean, beyond which are counters, nor segments, volumes or passwords.
 //
 // # Epochs
@@ -22,6 +22,11 @@
 // The history uses at most a sixteenth of a drive and half of its free space, and is dropped when the drive is full. A
 // drive's newest checkpoint and its groups are deleted only after a newer checkpoint was verified on that drive or, if
 // both do not fit, on another.
+//
+// # Other histories and stores
+//
+// An epoch with batches that the engine lacks is pinned, and outlasts these limits: see Pin. A Shipper takes all of meta/ for
+// its own store's, so the blobs of a drive's previous owner must leave first: see SetAside.
 //
 // # Downloads
 //

@@ -22,6 +22,7 @@ type driveStates map[fsapi.DriveID]*driveState
 type driveState struct {
 	d       drive.Drive
 	blobs   map[blobID]storedBlob // as last listed and changed since; only its worker changes it
+	pins    []pin                 // likewise
 	listed  bool                  // blobs is current
 	suspect blobID                // a checkpoint that may be on it without having been read back
 	upload  <-chan struct{}       // closed when the upload of suspect has ended; nil: there is none

@@ -27,7 +27,7 @@ type catalog struct {
 func readCatalog(ctx context.Context, drives []drive.Drive) *catalog {
 	c := &catalog{locations: map[blobID][]drive.Drive{}, sizes: map[blobID]int64{}}
 	for _, d := range slices.SortedStableFunc(slices.Values(drives), compareReadCost) {
-		err := listBlobs(ctx, d, func(id blobID, size int64) {
+		_, err := listBlobs(ctx, d, func(id blobID, size int64) {
 			c.locations[id] = append(c.locations[id], d)
 			c.sizes[id] = max(c.sizes[id], size) // a shorter copy is truncated
 			c.highestEpoch = max(c.highestEpoch, id.epoch)
@@ -65,7 +65,7 @@ func (c *catalog) newestCheckpoint() *blobID {
 
 // RequestNewEpoch makes the next operation start an epoch above all those on the drives. Call it after a clone of the store
 // used a drive, since the clone may have written different batches under the same epoch and numbers. If an unreachable
-// drive has a still higher epoch, that is deleted when the drive catches up. RequestNewEpoch does no I/O.
+// drive has a still higher epoch, see outrankAbandoned. RequestNewEpoch does no I/O.
 func (s *Shipper) RequestNewEpoch(why string) { s.newEpochReason.Store(&why) }
 
 // resume runs at startup and when a new epoch is required. It continues the log on the drives if that is the engine's
@@ -105,6 +105,9 @@ func (s *Shipper) resume(ctx context.Context) error {
 		c.highestEpoch = max(c.highestEpoch, last)
 	}
 	if why != "" {
+		if !s.resumed {
+			s.noteDivergence(ctx, c)
+		}
 		if err := s.beginEpoch(ctx, max(s.epoch, c.highestEpoch, abandoned), why); err != nil {
 			return err
 		}
@@ -145,7 +148,7 @@ func (s *Shipper) continueEpoch(ctx context.Context, c *catalog, last uint64) (w
 	if err != nil {
 		return err.Error()
 	}
-	if !engineHasBatch(ctx, s.o.Engine, end, stamp) {
+	if own, known := engineStamp(ctx, s.o.Engine, end); !known || own != stamp {
 		return "the drives have a different history than the engine, or one too old to resume from"
 	}
 	if s.baseStamp, err = stampOf(ctx, *base, c.locations[*base], s.o.StoreKey); err != nil {
@@ -176,30 +179,30 @@ func stampOf(ctx context.Context, id blobID, drives []drive.Drive, key []byte) (
 	return 0, errors.Join(errs...)
 }
 
-// engineHasBatch reports whether the engine's batch seq has this stamp and the later batches are still available.
-func engineHasBatch(ctx context.Context, engine kv.Engine, seq kv.Seq, stamp clock.Stamp) bool {
+// engineStamp returns the stamp of the engine's batch seq. known is false unless the later batches are still available.
+func engineStamp(ctx context.Context, engine kv.Engine, seq kv.Seq) (stamp clock.Stamp, known bool) {
 	if engine.LastSeq() < seq {
-		return false
+		return 0, false
 	}
 	if snap, err := engine.Snapshot(); err == nil {
 		at, actual := snap.Seq(), snap.Stamp()
 		if snap.Close() == nil && at == seq { // nothing came after it
-			return actual == stamp
+			return actual, true
 		}
 	}
 	if seq == 0 {
-		return false
+		return 0, false
 	}
 	if e, ok := engine.(kv.Stamper); ok {
 		if actual, known := e.StampOf(seq); known {
-			return actual == stamp
+			return actual, true
 		}
 	}
 	tail, err := engine.Tail(seq)
 	if err != nil {
-		return false
+		return 0, false
 	}
 	defer tail.Close()
 	b, err := tail.Next(ctx)
-	return err == nil && b.Stamp == stamp
+	return b.Stamp, err == nil
 }

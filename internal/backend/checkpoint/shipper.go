@@ -69,7 +69,10 @@ type Options struct {
 
 	// HistoryAge is how long history is kept for point-in-time restores; 0 keeps none.
 	HistoryAge time.Duration
-	// Ages decides what is older than HistoryAge. nil trusts the machine's date.
+	// AbandonedAge is how long the last state of an abandoned epoch is kept, whatever the other limits: see Pin. With 0 it
+	// is ordinary history.
+	AbandonedAge time.Duration
+	// Ages decides what is older than these two. nil trusts the machine's date.
 	Ages age.Source
 	// MaxHistoryBytes limits the history on each drive; 0: no limit.
 	MaxHistoryBytes int64
@@ -144,6 +147,7 @@ type Shipper struct {
 	lastBuffered kv.Seq            // the newest batch in pending or a group
 	gapEnd       kv.Seq            // batches up to it may be missing from the groups
 	drives       driveStates
+	abandoned    []pin  // found by this Shipper, for every drive that has their epochs
 	minBase      kv.Seq // set by ReplaceLog: an older checkpoint must be replaced
 
 	version      uint64        // grows with each request for a pass of the drives

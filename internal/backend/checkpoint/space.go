@@ -174,12 +174,12 @@ func (j *catchUpPass) verify(ctx context.Context, d drive.Drive, o blobID) error
 	return j.unlocked(func() error { return verifyBlob(ctx, d, o, j.s.o.StoreKey) })
 }
 
-// supersededBlobs returns the drive's blobs outside the log that checkpoint c supersedes.
+// supersededBlobs returns the drive's blobs outside the log that checkpoint c supersedes, unless they are pinned.
 func (j *catchUpPass) supersededBlobs(c blobID) (list []blobID) {
 	for o := range j.p.blobs {
 		if supersededBy(o, c) && !j.s.inLog(o) {
 			list = append(list, o)
 		}
 	}
-	return list
+	return j.withoutPinned(list)
 }

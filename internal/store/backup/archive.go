@@ -14,6 +14,7 @@ import (
 	"time"
 
 	dirdrive "github.com/strakefs/strake/internal/backend/drive/dir"
+	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/apiv1"
@@ -70,6 +71,9 @@ func Receive(dir string, c *config.Backup, now age.Reading, fetch func(apiv1.Arc
 	if err != nil || len(names) == 0 {
 		return false, err
 	}
+	if err := checkSameOwner(dir, work); err != nil {
+		return false, err
+	}
 	if err := moveIn(dir, work, names); err != nil {
 		return false, fsapi.Wrap(fsapi.IO, err, "add the backup to "+dir)
 	}
@@ -88,6 +92,22 @@ func Receive(dir string, c *config.Backup, now age.Reading, fetch func(apiv1.Arc
 // abandonedAfter is the age at which a half-received backup is taken for the leftover of a crash.
 const abandonedAfter = 24 * time.Hour
 
+// checkSameOwner refuses to add the backup in from to one of another store, whose keyring it would replace (D32).
+func checkSameOwner(to, from string) error {
+	found, err := dirdrive.ReadOwner(osfs.OS{}, to)
+	if errors.Is(err, fsapi.NotExist) && len(filesIn(to, "meta/keyring*")) == 0 {
+		return nil
+	}
+	if err != nil {
+		return fsapi.Errorf(fsapi.Busy, "%s has a backup whose store is unknown (%v): give another directory", to, err)
+	}
+	sender, err := dirdrive.ReadOwner(osfs.OS{}, from)
+	if err != nil {
+		return err
+	}
+	return sender.CheckSameStore(found, identity.Backup, to)
+}
+
 // moveIn moves the named files of the backup in from into the one in to, which keeps its identity if it has one.
 func moveIn(to, from string, names []string) error {
 	fs := osfs.OS{}
@@ -98,7 +118,13 @@ func moveIn(to, from string, names []string) error {
 				continue
 			}
 			at := filepath.Join(to, name)
-			if err := cmp.Or(osfs.MkdirSynced(fs, filepath.Dir(at), 0o700), os.Rename(filepath.Join(from, name), at), fs.SyncDir(filepath.Dir(at))); err != nil {
+			if err := osfs.MkdirSynced(fs, filepath.Dir(at), 0o700); err != nil {
+				return err
+			}
+			if err := os.Rename(filepath.Join(from, name), at); err != nil {
+				return err
+			}
+			if err := fs.SyncDir(filepath.Dir(at)); err != nil {
 				return err
 			}
 		}

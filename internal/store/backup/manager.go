@@ -180,7 +180,8 @@ func (b *Manager) shipperOptions(drives func() []drive.Drive) checkpoint.Options
 		Engine: b.o.Engine, Drives: drives, StoreKey: b.o.Node.Keys.StoreKey(), IsCounter: meta.IsCounter, Keyring: b.o.Node.Keys.Bytes,
 		IsFrame: meta.IsJournalKey, PackFrames: b.o.PackJournal,
 		GroupBytes: int64(c.Group), GroupAge: c.Age, CheckpointBytes: int64(c.Checkpoint),
-		HistoryAge: c.Keep, Ages: b.o.Meta.Ages, MaxHistoryBytes: int64(c.KeepBytes), MinHistoryCheckpoints: minHistoryCheckpoints(c),
+		HistoryAge: c.Keep, AbandonedAge: checkpoint.DefaultAbandonedAge, Ages: b.o.Meta.Ages,
+		MaxHistoryBytes: int64(c.KeepBytes), MinHistoryCheckpoints: minHistoryCheckpoints(c),
 		Capacity: b.o.Drives.LastCapacity, UnusedByPolicy: b.unusedBucket,
 		JournalBytes: func() int64 { return b.o.Space.JournalBytes(context.Background()) }, Log: b.o.Node.Log, SalvageKeys: b.salvageKeys,
 	}

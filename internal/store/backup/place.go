@@ -46,6 +46,23 @@ func OpenPlace(ctx context.Context, n *datadir.Node, where string, owner *identi
 	return At(watch.New(d, drives.WatchOptions(rec, nil)), where), nil
 }
 
+// refuseForeign returns the hook that keeps a store from claiming a place which has lost its owner record, but has the
+// backups of another store (D32).
+func refuseForeign(n *datadir.Node, where string, openReadOnly func(context.Context) (drive.Drive, error)) identity.ClaimHook {
+	return func(ctx context.Context, _ identity.Owner) error {
+		d, err := openReadOnly(ctx)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = d.Close() }() // nothing was written
+		foreign, err := checkpoint.IsForeign(ctx, d, n.Keys.StoreKey())
+		if err != nil || !foreign {
+			return err
+		}
+		return fsapi.Codef(fsapi.Busy, fsapi.CodeOtherStore, "%s has backups that the keys of this store do not open: give another directory, bucket or prefix", where)
+	}
+}
+
 func openBackupDir(_ context.Context, n *datadir.Node, where string, owner *identity.Owner) (drive.Drive, error) {
 	fs := n.FS
 	if _, err := dir.ReadIdentity(fs, where); owner != nil && errors.Is(err, fsapi.NotExist) {
@@ -53,7 +70,10 @@ func openBackupDir(_ context.Context, n *datadir.Node, where string, owner *iden
 			return nil, err
 		}
 	}
-	d, err := dir.Open(dir.Options{FS: fs, Path: where, Name: where, Disk: device.Of(where).Disk, Role: identity.Backup, Owner: owner})
+	claiming := refuseForeign(n, where, func(context.Context) (drive.Drive, error) {
+		return dir.Open(dir.Options{FS: fs, Path: where, Name: where, Role: identity.Backup, ReadOnly: true})
+	})
+	d, err := dir.Open(dir.Options{FS: fs, Path: where, Name: where, Disk: device.Of(where).Disk, Role: identity.Backup, Owner: owner, Claiming: claiming})
 	if err != nil {
 		return nil, err
 	}
@@ -65,20 +85,24 @@ func openBackupBucket(ctx context.Context, n *datadir.Node, where string, owner 
 	if err != nil {
 		return nil, err
 	}
-	d, err := openBackupStore(ctx, store, where, owner)
+	claiming := refuseForeign(n, where, func(ctx context.Context) (drive.Drive, error) { return openBackupBucket(ctx, n, where, nil) })
+	d, err := openBackupStore(ctx, store, where, owner, claiming)
 	if err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
 	return d, nil
 }
 
-func openBackupStore(ctx context.Context, store object.Store, where string, owner *identity.Owner) (*bucket.Drive, error) {
+func openBackupStore(ctx context.Context, store object.Store, where string, owner *identity.Owner, claiming identity.ClaimHook) (*bucket.Drive, error) {
 	if _, err := bucket.ReadIdentity(ctx, store); owner != nil && errors.Is(err, fsapi.NotExist) {
 		if err := bucket.Init(ctx, store, identity.Identity{ID: drives.NewID(), Created: owner.Since, Role: identity.Backup}); err != nil {
 			return nil, err
 		}
 	}
-	return bucket.Open(ctx, bucket.Options{Store: store, Name: where, Disk: drives.PlaceOf(&meta.DriveRecord{Kind: drives.KindBucket, Where: where}).Disk, Role: identity.Backup, Owner: owner})
+	return bucket.Open(ctx, bucket.Options{
+		Store: store, Name: where, Disk: drives.PlaceOf(&meta.DriveRecord{Kind: drives.KindBucket, Where: where}).Disk,
+		Role: identity.Backup, Owner: owner, Claiming: claiming,
+	})
 }
 
 // all returns the open places.

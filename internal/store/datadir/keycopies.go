@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -80,19 +81,45 @@ func SalvageKeys(ctx context.Context, n *Node, data []byte) error {
 		return nil
 	}
 	found, err := openCopy(ctx, n, data, false)
-	switch {
-	case errors.Is(err, fsapi.Invalid), err != nil && generation < n.Keys.Generation(): // a revoked password must not open a kept file
-		return nil
-	case err == nil:
-		defer func() { _ = found.Close() }() // it only wipes
-		added, conflict, err := n.Keys.AddMissing(found)
-		if added {
-			n.Log.Warn("the keyring lacked keys, and has taken them from a copy on a drive or in a backup")
-		}
-		if err != nil || !conflict {
-			return err
-		}
+	if errors.Is(err, fsapi.Invalid) { // it is another store's, so its generation says nothing
+		return keepKeyring(n, data)
 	}
+	if err != nil {
+		if generation < n.Keys.Generation() { // a predecessor: its revoked password must not open a kept file
+			return nil
+		}
+		return keepKeyring(n, data)
+	}
+	defer func() { _ = found.Close() }() // it only wipes
+	added, conflict, err := n.Keys.AddMissing(found)
+	if added {
+		n.Log.Warn("the keyring lacked keys, and has taken them from a copy on a drive or in a backup")
+	}
+	if err != nil || !conflict {
+		return err
+	}
+	return keepKeyring(n, data)
+}
+
+// KeepIfLocked keeps a wrapped copy from another history as keyring.found-HASH, if it does not open. SalvageKeys would take
+// it for a predecessor, but generations compare only within one history. Safe for concurrent use.
+func KeepIfLocked(ctx context.Context, n *Node, data []byte) error {
+	if _, damaged := keyring.Generation(data); damaged != nil {
+		return nil
+	}
+	found, err := openCopy(ctx, n, data, false)
+	if err != nil {
+		return keepKeyring(n, data)
+	}
+	return found.Close()
+}
+
+// keepingKeyring serializes keepKeyring: several drives may have the same copy.
+var keepingKeyring sync.Mutex
+
+func keepKeyring(n *Node, data []byte) error {
+	keepingKeyring.Lock()
+	defer keepingKeyring.Unlock()
 	sum := sha256.Sum256(data)
 	path := fmt.Sprintf("%s.found-%x", n.Dir.Keyring(), sum[:8])
 	n.Log.Warn("a drive has a keyring that cannot be merged with this one: keeping a copy", "file", path)

@@ -47,6 +47,8 @@ type claimRecord struct {
 	Rechecks bool `json:"rechecks,omitempty"`
 	// Holders is set likewise by the releases that keep locks for the recorded clients of NFSv4.
 	Holders bool `json:"holders,omitempty"`
+	// Handover is what must be done before the drive is used.
+	Handover handover `json:"handover,omitzero"`
 }
 
 // claimForm is the format version of a claimRecord.
@@ -88,6 +90,8 @@ func decodeClaim(b []byte) (c claimRecord, err error) {
 type claims struct {
 	meta *meta.Store
 	mu   sync.Mutex // held during a read-modify-write of a record
+
+	handovers sync.Map // by place, the *sync.Mutex that finishHandover holds
 }
 
 func (c *claims) put(ctx context.Context, id fsapi.DriveID, rec claimRecord) error {
@@ -284,6 +288,7 @@ func (m *Manager) claimHook(rec meta.DriveRecord, mine identity.Incarnation, tak
 		if err != nil {
 			return err
 		}
+		dismissed := m.Table.Guard.ledger.Record(rec.ID).Dismissed
 		if err := m.Table.Guard.admit(ctx, rec, found, takeOver || restored); err != nil {
 			return err
 		}
@@ -294,7 +299,14 @@ func (m *Manager) claimHook(rec meta.DriveRecord, mine identity.Incarnation, tak
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		return c.put(ctx, rec.ID, claimRecord{Now: incarnationText(mine), Was: incarnationText(found.Incarnation)})
+		pending, err := c.pendingHandover(ctx, rec.ID)
+		if err != nil {
+			return err
+		}
+		return c.put(ctx, rec.ID, claimRecord{
+			Now: incarnationText(mine), Was: incarnationText(found.Incarnation),
+			Handover: pending.after(found.Store, m.n.Owner().Store, takeOver || restored, takeOver || dismissed || m.Table.Guard.accepted),
+		})
 	}
 }
 

@@ -381,6 +381,9 @@ func (m *Manager) open(ctx context.Context, rec meta.DriveRecord) (openDrive, er
 		wrapped = m.o.WrapDrive(base)
 	}
 	o := openDrive{watch: watch.New(guardBackups(wrapped), watching), line: line}
+	if err := m.finishHandover(ctx, rec, o.watch); err != nil {
+		return openDrive{}, errors.Join(err, o.watch.Close())
+	}
 	if a, ok := base.(drive.CrashTracker); ok {
 		if _, risk := a.UncleanSince(); risk {
 			o.unclean = a

@@ -116,12 +116,13 @@ func (o Owner) CheckSameStore(found Owner, role Role, where string) error {
 	if found.Store == o.Store {
 		return nil
 	}
-	advice := "If that store is gone for good, 'strake drive add --take-over' claims the place, and removes nothing from it"
+	advice := "To get that store's files, run 'strake recover' or 'strake extract' with its recovery kit. " +
+		"'strake drive add --take-over' uses the place for this store instead, and removes nothing from it"
 	if role == Backup {
 		advice = "If that store is gone for good, remove what is there"
 	}
 	return fsapi.Codef(fsapi.Busy, fsapi.CodeOtherStore,
-		"%s belongs to another store (%s, claimed from host %s on %s), and two stores in one place destroy each other's data: give another directory, bucket or prefix. %s",
+		"%s belongs to another store (%s, claimed from host %s on %s), and there cannot be two stores in one place: give another directory, bucket or prefix. %s",
 		where, found.Store, found.Host, found.Since.UTC().Format(time.DateOnly), advice)
 }
 
