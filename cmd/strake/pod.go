@@ -31,7 +31,7 @@ func (c *servePodCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	cfg, err := c.load(g)
+	cfg, err := c.loadToServe(g)
 	if err != nil {
 		return err
 	}

@@ -25,6 +25,15 @@ type configFlags struct {
 
 // load reads the configuration; flags win over the file.
 func (f configFlags) load(g *globals) (config.Config, error) {
+	cfg, err := f.loadToServe(g)
+	if err == nil {
+		createForStoreOwner(cfg.Data.Dir)
+	}
+	return cfg, err
+}
+
+// loadToServe is load for a server, whose files are its own.
+func (f configFlags) loadToServe(g *globals) (config.Config, error) {
 	cfg, err := config.Load(f.Config, os.Getenv)
 	if err != nil {
 		return cfg, err

@@ -17,7 +17,7 @@ import (
 const hasServer = true
 
 func (c *serveCmd) Run(g *globals) error {
-	cfg, err := c.load(g)
+	cfg, err := c.loadToServe(g)
 	if err != nil {
 		return err
 	}

@@ -19,7 +19,7 @@ var (
 
 // OpenFile is os.OpenFile. flag may also take DirectIO.
 func (OS) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
-	f, err := os.OpenFile(name, flag, perm)
+	f, err := openFile(name, flag, perm)
 	if err != nil {
 		return nil, err
 	}
@@ -43,7 +43,7 @@ func (OS) Rename(from, to string) error { return os.Rename(from, to) }
 func (OS) Link(from, to string) error { return os.Link(from, to) }
 
 // MkdirAll is os.MkdirAll.
-func (OS) MkdirAll(name string, perm fs.FileMode) error { return os.MkdirAll(name, perm) }
+func (OS) MkdirAll(name string, perm fs.FileMode) error { return mkdirAll(name, perm) }
 
 // Stat is os.Stat.
 func (OS) Stat(name string) (fs.FileInfo, error) { return os.Stat(name) }
@@ -81,7 +81,7 @@ func (o OS) SyncDir(name string) error {
 // belongs to this open file description, so that a second Lock is refused in
 // the same process too; it ends with the process however that ends.
 func (OS) Lock(name string) (io.Closer, error) {
-	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o600)
+	f, err := openFile(name, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err
 	}
