@@ -46,7 +46,7 @@ func (c *debugKvCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	return recovery.DebugKV(g.ctx, daemon.OpenOffline, cfg, c.Prefix, c.Limit, func(r recovery.DebugRecord) error {
+	return recovery.DebugKV(g.ctx, daemon.OpenToRead, cfg, c.Prefix, c.Limit, func(r recovery.DebugRecord) error {
 		if g.JSON {
 			return json.NewEncoder(g.out.w).Encode(r)
 		}
@@ -65,7 +65,7 @@ func (c *debugSegmentCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	s, err := recovery.DebugSegment(g.ctx, daemon.OpenOffline, cfg, c.ID)
+	s, err := recovery.DebugSegment(g.ctx, daemon.OpenToRead, cfg, c.ID)
 	if err != nil {
 		return err
 	}
@@ -91,7 +91,7 @@ func (c *debugFrameCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	f, plain, err := recovery.DebugFrame(g.ctx, daemon.OpenOffline, cfg, c.ID, c.Index)
+	f, plain, err := recovery.DebugFrame(g.ctx, daemon.OpenToRead, cfg, c.ID, c.Index)
 	if err != nil {
 		return err
 	}

@@ -30,7 +30,7 @@ func (c *fsckCmd) runOffline(g *globals, v *checkPrinter) error {
 	if c.AcceptLoss {
 		err = recovery.AcceptLoss(g.ctx, daemon.OpenOffline, cfg, c.request(), v.event, note)
 	} else {
-		err = recovery.Fsck(g.ctx, daemon.OpenOffline, cfg, c.request(), v.event)
+		err = recovery.Fsck(g.ctx, c.opener(), cfg, c.request(), v.event)
 	}
 	if errors.Is(err, fsapi.Busy) {
 		err = fsapi.Errorf(fsapi.Busy, "%s is in use by a server: 'strake fsck --online' checks it without stopping the server", cfg.Data.Dir)
@@ -40,6 +40,14 @@ func (c *fsckCmd) runOffline(g *globals, v *checkPrinter) error {
 	}
 	return cmp.Or(g.eachOtherGroup(&cfg, nil, func(cfg config.Config) error {
 		noteGroup(cfg.Group)
-		return v.end(recovery.Fsck(g.ctx, daemon.OpenOffline, cfg, c.request(), v.event))
+		return v.end(recovery.Fsck(g.ctx, c.opener(), cfg, c.request(), v.event))
 	}), err)
+}
+
+// opener takes a store in a bucket over from its server only for a repair.
+func (c *fsckCmd) opener() recovery.Opener {
+	if c.request().Repair {
+		return daemon.OpenOffline
+	}
+	return daemon.OpenToRead
 }

@@ -33,7 +33,7 @@ func metaBackupOffline(g *globals, cfg config.Config, req api.MetaBackup, emit f
 		e.Backup = first
 		return emit(e)
 	}
-	if err := recovery.MetaBackup(g.ctx, daemon.OpenOffline, cfg, req, relay); err != nil {
+	if err := recovery.MetaBackup(g.ctx, daemon.OpenToRead, cfg, req, relay); err != nil {
 		return err
 	}
 	return g.eachOtherGroup(&cfg, nil, func(cfg config.Config) error {
@@ -42,12 +42,12 @@ func metaBackupOffline(g *globals, cfg config.Config, req api.MetaBackup, emit f
 			return err
 		}
 		first.Groups = append(first.Groups, cfg.Group)
-		return recovery.MetaBackup(g.ctx, daemon.OpenOffline, cfg, api.MetaBackup{To: to}, relay)
+		return recovery.MetaBackup(g.ctx, daemon.OpenToRead, cfg, api.MetaBackup{To: to}, relay)
 	})
 }
 
 func metaDumpOffline(ctx context.Context, cfg config.Config, req api.MetaDump, w io.Writer) error {
-	return recovery.MetaDump(ctx, daemon.OpenOffline, cfg, req, w)
+	return recovery.MetaDump(ctx, daemon.OpenToRead, cfg, req, w)
 }
 
 // passwordPrompt returns a function that prompts for the store's password, or nil without a terminal.

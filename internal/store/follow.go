@@ -11,7 +11,6 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/kv"
-	"github.com/strakefs/strake/internal/backend/kv/bucket"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/apiv1"
@@ -19,14 +18,15 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/rest"
+	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
-// Follower keeps a read-only server up to date with the metadata that another server writes to the bucket. It
+// Follower keeps a read-only server or tool up to date with the metadata that another server writes to the bucket. It
 // writes nothing but the local cache. Safe for concurrent use.
 type Follower struct {
 	store  *Store
-	engine *bucket.Follower
+	engine datadir.SharedReader
 	seen   atomic.Uint64 // the newest batch applied to the caches; written by Run
 
 	mu  sync.Mutex
@@ -43,13 +43,9 @@ const retryInterval = time.Second
 // are in no cache here cannot be invalidated.
 const FollowTimeout = 10 * time.Second
 
-// bucketFollower opens the metadata without taking it over.
-func (n *Store) bucketFollower(ctx context.Context) (kv.Engine, error) {
-	o, err := n.BucketOptions(ctx)
-	if err != nil {
-		return nil, err
-	}
-	e, err := bucket.Follow(ctx, o)
+// openFollower opens the metadata without taking it over.
+func (n *Store) openFollower(ctx context.Context) (kv.Engine, error) {
+	e, err := n.OpenSharedReader(ctx)
 	if err != nil {
 		return nil, err
 	}

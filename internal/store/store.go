@@ -163,7 +163,7 @@ func (n *Store) HasVoters() bool { return n.o.Leader != nil }
 
 // OpenMeta opens the data directory, the keyring, the metadata and the users.
 func (n *Store) OpenMeta(ctx context.Context, mode datadir.Mode) (err error) {
-	if n.Config.Engine.ReadOnly && mode != datadir.OpenFollowing {
+	if n.Config.Engine.ReadOnly && !mode.Follows() {
 		return fsapi.Errorf(fsapi.ReadOnly,
 			"engine.read_only is set, and this would take %s over from the server that writes: give another configuration",
 			n.Config.Engine.URL)
@@ -213,8 +213,8 @@ func (n *Store) openEngine(ctx context.Context, mode datadir.Mode) error {
 		return nil
 	}
 	open := n.Pebble
-	if mode == datadir.OpenFollowing {
-		open = n.bucketFollower
+	if mode.Follows() {
+		open = n.openFollower
 	} else if n.IsShared() {
 		open = n.bucketEngine
 	} else if err := n.RefuseLost(); err != nil {
@@ -356,7 +356,7 @@ func (n *Store) OpenVolumes(ctx context.Context, mode datadir.Mode) error {
 	if l := n.o.Leader; l != nil {
 		o.Confirm = l.Confirm
 	}
-	if mode != datadir.OpenExisting { // a tool has no health loop that would bring a drive back
+	if !mode.IsTool() { // a tool has no health loop that would bring a drive back
 		o.Outages = n.Outages
 	}
 	n.Volumes = volumes.New(o)

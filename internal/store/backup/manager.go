@@ -195,6 +195,9 @@ func (b *Manager) salvageKeys(ctx context.Context, found []byte) error {
 	if bytes.Equal(found, b.salvaged) {
 		return nil
 	}
+	if b.o.Follower { // adding keys would write the keyring, and so fence the server
+		return datadir.KeepIfNewer(b.o.Node, found)
+	}
 	err := datadir.SalvageKeys(ctx, b.o.Node, found)
 	if err == nil {
 		b.salvaged = found

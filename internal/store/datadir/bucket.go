@@ -143,7 +143,7 @@ const (
 // may be wrong.
 func (n *Node) loadWithRetry(ctx context.Context, mode Mode, load func() ([]byte, error)) ([]byte, error) {
 	_, missing := n.FS.Stat(n.Dir.Keyring())
-	if mode == OpenExisting || missing != nil && os.IsNotExist(missing) {
+	if mode.IsTool() || missing != nil && os.IsNotExist(missing) {
 		return load()
 	}
 	for begin, logged := n.Clock.Now(), false; ; logged = true {

@@ -114,6 +114,16 @@ func KeepIfLocked(ctx context.Context, n *Node, data []byte) error {
 	return found.Close()
 }
 
+// KeepIfNewer replaces SalvageKeys in a process that may not change the keyring. It keeps a wrapped copy as
+// keyring.found-HASH, unless that is the open keyring or has a lower generation. Safe for concurrent use.
+func KeepIfNewer(n *Node, data []byte) error {
+	generation, damaged := keyring.Generation(data)
+	if damaged != nil || generation < n.Keys.Generation() || bytes.Equal(data, n.Keys.Bytes()) {
+		return nil
+	}
+	return keepKeyring(n, data)
+}
+
 // keepingKeyring serializes keepKeyring: several drives may have the same copy.
 var keepingKeyring sync.Mutex
 

@@ -20,7 +20,7 @@ import (
 // what it has opened.
 func (n *Node) Open(ctx context.Context, mode Mode) error {
 	// A voter does not wait: it would be a leader that serves nobody, while another may have the password.
-	if err := prepareProtected(ctx, n, mode != OpenExisting && !n.Held); err != nil {
+	if err := prepareProtected(ctx, n, !mode.IsTool() && !n.Held); err != nil {
 		return err
 	}
 	if err := n.openDir(ctx, mode); err != nil {
@@ -30,7 +30,7 @@ func (n *Node) Open(ctx context.Context, mode Mode) error {
 		return err
 	}
 	RepairFiles(n) // only now is it known that the chosen copies belong together
-	if mode != OpenExisting {
+	if !mode.IsTool() {
 		EraseMovedPassword(n)
 	}
 	return nil

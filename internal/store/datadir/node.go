@@ -76,7 +76,14 @@ const (
 	OpenExisting  Mode = iota // for tools: refuse a directory that is not a store
 	OpenOrCreate              // for serve and init
 	OpenFollowing             // for serve that only follows another server
+	OpenReading               // for tools that only read a store in a bucket or in TiKV, whose server may be running
 )
+
+// IsTool reports whether the process ends after one task, and so waits for nothing that is absent.
+func (m Mode) IsTool() bool { return m == OpenExisting || m == OpenReading }
+
+// Follows reports whether the store is left to the server that writes it.
+func (m Mode) Follows() bool { return m == OpenFollowing || m == OpenReading }
 
 // OnClose registers fn to be called by CloseLayers.
 func (n *Node) OnClose(fn func() error) { n.closers = append(n.closers, fn) }
@@ -117,7 +124,7 @@ func (n *Node) openDir(ctx context.Context, mode Mode) error {
 	if err := n.refuseCache(); err != nil {
 		return err
 	}
-	if !made && mode == OpenExisting {
+	if !made && mode.IsTool() {
 		return fsapi.Errorf(fsapi.NotExist, "%s is not a Strake data directory: it has no keyring (make one with strake init or strake serve)", n.Dir.Path)
 	}
 	if !made {

@@ -29,7 +29,7 @@ func (l Layout) EndRecovery(fs osfs.FS) error {
 // refuseRecovering keeps a server from starting on half a recovery: it would delete content that has not been
 // adopted yet, or make a new store.
 func (n *Node) refuseRecovering(mode Mode) error {
-	if mode == OpenExisting {
+	if mode.IsTool() {
 		return nil
 	}
 	if _, err := n.FS.Stat(n.Dir.Recovering()); err == nil {

@@ -81,6 +81,36 @@ func (n *Node) OpenSharedEngine(ctx context.Context) (SharedEngine, error) {
 	return asShared(e, err)
 }
 
+// SharedReader is a read-only engine on metadata that a server elsewhere may be writing.
+type SharedReader interface {
+	kv.Engine
+	// CatchUp makes the writer's durable batches visible, if the engine follows them.
+	CatchUp(ctx context.Context) error
+	// Failure returns the reason why the engine is behind, or nil.
+	Failure() error
+}
+
+// OpenSharedReader opens the metadata without fencing its writer. In a bucket it follows the writer; in TiKV it keeps the
+// present state. The caller closes the engine.
+func (n *Node) OpenSharedReader(ctx context.Context) (SharedReader, error) {
+	if n.Config.Engine.TiKV() {
+		c, err := n.connect(ctx)
+		if err != nil {
+			return nil, err
+		}
+		return n.readTiKV(ctx, c)
+	}
+	o, err := n.BucketOptions(ctx)
+	if err != nil {
+		return nil, err
+	}
+	f, err := bucket.Follow(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	return f, nil
+}
+
 type acceptLossKey struct{}
 
 // AcceptingLoss returns a context with which a store in a bucket opens with bucket.Options.AcceptLoss. prepare gets the

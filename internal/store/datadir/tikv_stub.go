@@ -27,3 +27,4 @@ func OpenCluster(context.Context, config.Engine, *slog.Logger) (*tikvClient, err
 }
 
 func (*Node) openTiKV(context.Context, *tikvClient) (SharedEngine, error) { return nil, errNoTiKV }
+func (*Node) readTiKV(context.Context, *tikvClient) (SharedReader, error) { return nil, errNoTiKV }

@@ -20,20 +20,25 @@ type Engine struct {
 
 var _ kv.Engine = (*Engine)(nil)
 
-// Open takes over the store in the cluster, or creates it. Any previous writer is fenced from its next write on.
-func Open(ctx context.Context, o Options) (*Engine, error) {
+func newStore(o Options) *store {
 	o.setDefaults()
 	s := &store{
 		opts: o, keyspace: o.Client.keyspace, seed: maphash.MakeSeed(), cache: newReadCache(o.CacheBytes),
 		pins: timestampPins{count: map[uint64]int{}}, longValues: map[string]longRef{}, layers: []*layer{{}},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
+	return s
+}
+
+// Open takes over the store in the cluster, or creates it. Any previous writer is fenced from its next write on.
+func Open(ctx context.Context, o Options) (*Engine, error) {
+	s := newStore(o)
 	inner, err := s.start(ctx)
 	if err != nil {
 		s.cancel()
 		return nil, err
 	}
-	if o.FenceCheckInterval > 0 {
+	if s.opts.FenceCheckInterval > 0 {
 		s.background.Go(s.runFenceChecks)
 	}
 	return &Engine{Engine: inner, s: s}, nil
