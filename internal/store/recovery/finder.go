@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/bucket"
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/backend/drive/identity"
+	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/object/provider"
 	"github.com/strakefs/strake/internal/backend/rollback"
@@ -40,6 +41,8 @@ type finder struct {
 	// unowned accepts a drive whose owner record is unreadable, at a location that the caller gives. Only the
 	// keyring then shows that it belongs to the store.
 	unowned bool
+	// onlyReads accepts every drive that another store has taken over, since none will be taken back.
+	onlyReads bool
 
 	given  *api.BucketKeys            // by the user; may be nil
 	hints  []kit.Place                // from a kit, with their keys
@@ -60,28 +63,48 @@ type probeResult struct {
 	where      string
 	err        error // if set, only where is valid
 	drive      drive.Drive
-	store      identity.StoreID // its owner; zero: unknown
+	store      identity.StoreID // whose metadata it shows: its owner, unless taken; zero: unknown
 	keys       *api.BucketKeys  // that opened it; nil: those of the environment, or none
 	generation uint64           // of two images of a drive, the newer has the higher one
 	named      bool             // the user named this location, so a newer image does not replace it
 	announced  bool
+
+	taken     bool               // another store has taken it over
+	released  bool               // it has no owner, and so counts only if it is taken
+	wrappings []keyring.Wrapping // of the keyring on a taken drive
 }
 
 // openMode says how a place is opened. The zero value reads a drive.
-type openMode struct{ write, unowned, backup bool }
+type openMode struct {
+	write, unowned, backup bool
+	sought                 soughtStore
+}
 
 // openTimeout is longer than a server's: a disk that spins up or recovers may hold the only copy.
 const openTimeout = time.Minute
 
 // probe opens a place with the first of keys that works, or reports the first error. It may run concurrently with all methods.
 func (f *finder) probe(ctx context.Context, where string, mode openMode, keys ...*api.BucketKeys) probeResult {
+	root, former := cutFormer(where)
+	if root != where && mode.write {
+		return probeResult{where: where, err: fsapi.Errorf(fsapi.Invalid, "only 'strake extract' reads a former store by this path: "+
+			"to recover that store, give its recovery kit and --drive %s", root)}
+	}
+	if root != where {
+		mode.sought.id = former
+	}
 	var first error
 	for _, k := range keys {
-		s := probeResult{where: where, keys: k}
+		s := probeResult{where: root, keys: k}
 		d, err := f.open(ctx, &s, mode)
 		if err == nil {
 			mark, _ := rollback.ReadMark(ctx, d) // without one it counts as the oldest image
-			s.drive, s.generation = backup.At(d, where), mark.Generation
+			d = s.viewFor(ctx, d, mode.sought, mark.Store)
+			if s.released && !s.taken {
+				_ = d.Close() // nothing was written
+				return probeResult{where: where, err: errNoDrive}
+			}
+			s.where, s.drive, s.generation = where, backup.At(d, where), mark.Generation
 			return s
 		}
 		first = cmp.Or(first, err)
@@ -97,7 +120,11 @@ func (f *finder) open(ctx context.Context, s *probeResult, mode openMode) (drive
 		case err != nil && mode.unowned && fsapi.IsDamage(err):
 			return nil
 		case errors.Is(err, fsapi.NotExist):
-			return fsapi.Errorf(fsapi.NotExist, "no drive of this store is there")
+			s.released = true
+			if id, err := readIdentity(); err != nil || id.Role != identity.Drive {
+				return errNoDrive
+			}
+			return nil
 		case err != nil || !mode.backup:
 			return err
 		}
@@ -199,13 +226,18 @@ func (f *finder) scanAs(ctx context.Context, mode openMode, named, others []stri
 			places = append(places, where)
 		}
 	}
+	mode.sought = f.sought()
 	var probes []func() probeResult
 	for i, where := range places {
 		keys := f.keysToTry(where, i < len(named))
 		probes = append(probes, func() probeResult { return f.probe(ctx, where, mode, keys...) })
 	}
-	for i, s := range runProbes(ctx, openTimeout, probes, probeResult{err: errNoAnswer}) {
-		s.where, s.named = places[i], i < len(named)
+	results := runProbes(ctx, openTimeout, probes, probeResult{err: errNoAnswer})
+	for i := range results {
+		results[i].where, results[i].named = places[i], i < len(named)
+	}
+	f.refuseTaken(results)
+	for _, s := range results {
 		changed = f.add(s) || changed
 	}
 	return changed
@@ -213,6 +245,7 @@ func (f *finder) scanAs(ctx context.Context, mode openMode, named, others []stri
 
 var (
 	errNoAnswer   = fsapi.Errorf(fsapi.TimedOut, "it does not answer")
+	errNoDrive    = fsapi.Errorf(fsapi.NotExist, "no drive of this store is there")
 	errOtherStore = fsapi.Errorf(fsapi.NotExist, "the drive there belongs to another store")
 )
 
@@ -317,7 +350,8 @@ func (f *finder) openForWriting(ctx context.Context) {
 	was := f.found
 	var probes []func() probeResult
 	for _, s := range was {
-		probes = append(probes, func() probeResult { return f.probe(ctx, s.where, openMode{write: true, unowned: true}, s.keys) })
+		mode := openMode{write: true, unowned: true, sought: soughtStore{id: s.store}}
+		probes = append(probes, func() probeResult { return f.probe(ctx, s.where, mode, s.keys) })
 	}
 	f.found = nil
 	for i, s := range runProbes(ctx, openTimeout, probes, probeResult{err: errNoAnswer}) {

@@ -141,6 +141,11 @@ func finishInterrupted(ctx context.Context, n *store.Store) error {
 
 // moveDrives records the present location of each drive, found by its identity.
 func (r *rebuild) moveDrives(ctx context.Context, n *store.Store) error {
+	if r.finder != nil { // a start takes no drive from another store, which may be running again
+		if err := r.finder.takeBack(ctx, n); err != nil {
+			return err
+		}
+	}
 	known, err := n.DriveManager.ConfigRecords(ctx)
 	if err != nil {
 		return err

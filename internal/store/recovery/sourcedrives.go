@@ -23,6 +23,7 @@ import (
 // locate opens the drives that can be found without the metadata.
 func (s *Source) locate(ctx context.Context, likely []string) error {
 	f, named := s.finder, s.req.Drives
+	f.onlyReads = true
 	switch engine := s.engine; {
 	case strings.HasPrefix(engine.Where, "tikv:") && s.req.History == "":
 		return fsapi.Errorf(fsapi.NotSupported, "the metadata of this store is in TiKV, which only a server can read: "+
@@ -35,7 +36,7 @@ func (s *Source) locate(ctx context.Context, likely []string) error {
 		f.hints, likely = append(f.hints, kit.Place{Where: first, Keys: engine.Keys}), append(likely, first)
 	}
 	if where := s.req.History; where != "" {
-		seen := f.probe(ctx, where, openMode{backup: true}, f.keysToTry(where, true)...)
+		seen := f.probe(ctx, where, openMode{backup: true, sought: f.sought()}, f.keysToTry(where, true)...)
 		if seen.err == nil {
 			s.history = seen.drive
 			f.opened = append(f.opened, seen.drive)

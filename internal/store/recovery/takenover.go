@@ -62,7 +62,7 @@ func (s *probeResult) viewFor(ctx context.Context, d drive.Drive, sought soughtS
 		return d
 	}
 	owner, id := s.store.String(), sought.id.String()
-	if s.store == (identity.StoreID{}) && marked != "" { // it was removed, or its owner record is lost
+	if s.store == (identity.StoreID{}) && marked != "" && formers[marked] == nil { // it was removed, or its owner record is lost
 		owner = marked
 	}
 	for former := range formers {
