@@ -122,7 +122,7 @@ func (s *server) doorHealth() *health.Doors {
 func (s *server) checker() *health.Checker {
 	st, k := s.store, s.stack
 	return &health.Checker{
-		FS: st.FS, DataDir: st.Dir.Path, Engine: st.Engine, Space: st.Space, Drives: st.DriveManager, Tally: st.Tally, Damage: st.Damage, Backups: st.Backups,
+		FS: st.FS, DataDir: st.Dir.Path, Engine: st.Engine, Space: st.Space, Drives: st.DriveManager, Tally: st.Tally, Damage: st.Damage, Backups: st.Backups, Upkeep: st.Upkeep,
 		Copies: k.admin.Copies, Jobs: k.admin.Jobs, Survival: k.survival, Nodes: k.nodes, Groups: k.groups,
 		Following: st.Follower.State, Ready: s.isReady, Unsaved: s.unsaved, Outages: st.Outages, Shared: st.SharedEngine,
 		Maintenance: &health.Maintenance{

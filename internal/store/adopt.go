@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -37,4 +38,10 @@ func (n *Store) addLostFile(ctx context.Context, vol fsapi.VolumeID, f meta.Lost
 		return v.Local.AddLostFile(ctx, f)
 	}
 	return n.Meta.AddLostFile(ctx, vol, f) // a recovery has just recreated the volume
+}
+
+// hadOtherOwner implements upkeep.Options.HadOtherOwner.
+func hadOtherOwner(ctx context.Context, d drive.Drive) (bool, error) {
+	formers, err := checkpoint.ListFormers(ctx, d)
+	return len(formers) > 0, err
 }

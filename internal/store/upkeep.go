@@ -24,7 +24,7 @@ func (n *Store) newUpkeep() (*upkeep.Upkeep, error) {
 		ReplacementOf: n.Drives.Successor, OnReplaced: n.DriveManager.ForgetReplaced,
 		Leaving:   func(id fsapi.DriveID) bool { return n.Drives.Wanted(n.Drives.Get(id).DriveRecord).Leaving() },
 		ScrubMeta: n.scrubMeta, Damage: n.Damage, MustKeep: n.Drives.Guard.OtherHistoryNeeds, Graces: meta.Graces{Store: n.Meta}, MetadataCopies: n.Backups,
-		Preserved: n.Drives.Guard.Preserved, AddLostFile: n.addLostFile, AfterCrash: n.Drives.Guard.AfterCrash(),
+		Preserved: n.Drives.Guard.Preserved, HadOtherOwner: hadOtherOwner, AddLostFile: n.addLostFile, AfterCrash: n.Drives.Guard.AfterCrash(),
 		DeleteDelay: n.Config.GC.Delay, GCEvery: n.Config.GC.Interval, LiveRatio: cmp.Or(n.Config.GC.Ratio, -1),
 		JournalMaxBytes: int64(n.Config.Journal.Pack), JournalAge: n.Config.Journal.PackAge,
 		SpindownBatchBytes: int64(n.Config.Tiering.Gather), SpindownMaxDelay: n.Config.Tiering.GatherAge, Tiering: n.tiering(),

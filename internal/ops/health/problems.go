@@ -47,6 +47,7 @@ type Checker struct {
 	Engine   kv.Engine
 	Space    *space.Budget
 	Drives   *drives.Manager
+	Upkeep   *upkeep.Upkeep
 	Tally    *redundancy.Tally
 	Damage   *damage.Register
 	Backups  *backup.Manager
@@ -149,10 +150,11 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 	}
 	out = append(out, redundancyProblems(&st.Redundancy, unreachable, leaving, n.deadAdvice(unreachable), stuck)...)
 	if n.Space.BucketFull() != nil {
+		kept := quarantineAdvice(ctx, n.Upkeep)
 		out = append(out, problem.New("bucket_full", problem.Critical, "", "the bucket of the store is full, and no change is stored: "+
-			"raise the provider's limit, or delete files and run 'strake trash empty' and 'strake gc --now'").
+			"raise the provider's limit, or delete files and run 'strake trash empty' and 'strake gc --now'.%s", kept).
 			WithText("The bucket of the store is full. Files can be read and deleted, but no change is stored").
-			WithAdvice("Raise the provider's limit. Or delete files, and run 'strake trash empty' and 'strake gc --now'."))
+			WithAdvice("Raise the provider's limit. Or delete files, and run 'strake trash empty' and 'strake gc --now'.%s", kept))
 	}
 	out = append(out, n.metaDiskProblems(&st.Metadata)...)
 	for i := range st.Drives {

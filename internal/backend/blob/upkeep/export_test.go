@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -72,3 +73,8 @@ func (u *Upkeep) SetMustKeep(fn func(*fsapi.Segment) bool) { u.o.MustKeep = fn }
 
 // SweepIfDue is one look for drives that need an orphan sweep at once.
 func (u *Upkeep) SweepIfDue(ctx context.Context) (done bool, err error) { return u.sweepIfDue(ctx) }
+
+// SetTakenOver makes Options.HadOtherOwner true of all drives.
+func (u *Upkeep) SetTakenOver() {
+	u.o.HadOtherOwner = func(context.Context, drive.Drive) (bool, error) { return true, nil }
+}

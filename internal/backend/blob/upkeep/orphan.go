@@ -73,13 +73,14 @@ type orphanSweep struct {
 	orphans  map[fsapi.SegmentID]adopt.Parts // of segments without a record
 	strays   map[fsapi.SegmentID]adopt.Parts // that their segment's record does not list
 
-	unreadable  []adopt.Parts // to be deleted if a full metadata scan allows it
-	keptChanged bool          // the index must load its keptSet again
+	hadOtherOwner map[fsapi.DriveID]bool // answers of Options.HadOtherOwner
+	unreadable    []adopt.Parts          // to be deleted if a full metadata scan allows it
+	keptChanged   bool                   // the index must load its keptSet again
 }
 
 func (gc *collector) newOrphanSweep(o GCOptions) *orphanSweep {
 	s := &orphanSweep{
-		collector: gc, request: o, task: job.Unrecorded(JobOrphans),
+		collector: gc, request: o, task: job.Unrecorded(JobOrphans), hadOtherOwner: map[fsapi.DriveID]bool{},
 		orphans: map[fsapi.SegmentID]adopt.Parts{}, strays: map[fsapi.SegmentID]adopt.Parts{},
 	}
 	s.adopter = adopt.New(adopt.Options{

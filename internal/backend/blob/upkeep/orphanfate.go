@@ -35,6 +35,7 @@ type orphan struct {
 	inFlight    bool // this process may yet record it
 	quarantined bool
 	quarantine  meta.Quarantine
+	seenBefore  bool // an earlier sweep has examined these parts, and reported what is wrong with them
 }
 
 // isForeign reports whether the error of opening the segment means that it belongs to another store.
@@ -102,8 +103,10 @@ func (s *orphanSweep) decideOrphan(ctx context.Context, o *orphan) error {
 	case o.dead && !takenOver:
 		return s.examine(ctx, o, true)
 	}
-	isNew, q := !o.quarantined, o.quarantine
-	if isNew {
+	q := o.quarantine
+	isNew := slices.ContainsFunc(o.parts, func(p adopt.Part) bool { _, known := q.Bytes[p.Drive]; return !known })
+	o.seenBefore = !isNew && !takenOver
+	if !o.quarantined || isNew && q.Cause == meta.CauseForeign { // a further part may open
 		q = s.explain(o.parts)
 	}
 	if takenOver && q.Cause != meta.CauseForeign {
@@ -212,7 +215,7 @@ func (s *orphanSweep) adoptSegment(ctx context.Context, o *orphan, c *adopt.Cand
 	s.keptChanged = true
 	if err := s.adopter.Adopt(ctx, c, newFiles); err != nil {
 		s.report.Quarantined += len(o.parts)
-		return s.notAdopted(ctx, o.id, err)
+		return s.notAdopted(ctx, o, err)
 	}
 	if c.Unidentified != nil {
 		s.problem(unknownSegmentText(o.id, c.Unidentified))
@@ -239,7 +242,7 @@ func (s *orphanSweep) adoptSegment(ctx context.Context, o *orphan, c *adopt.Cand
 }
 
 // notAdopted reports why a segment stays in quarantine although it is wanted. It returns only the error of ctx.
-func (s *orphanSweep) notAdopted(ctx context.Context, id fsapi.SegmentID, why error) error {
+func (s *orphanSweep) notAdopted(ctx context.Context, o *orphan, why error) error {
 	if ctx.Err() != nil || errors.Is(why, adopt.ErrKeyDestroyed) { // the owner wanted that content gone
 		return ctxErr(ctx)
 	}
@@ -248,9 +251,11 @@ func (s *orphanSweep) notAdopted(ctx context.Context, id fsapi.SegmentID, why er
 		s.driveEvents.Add(1)
 	}
 	if s.request.Quarantine == RestoreQuarantine {
-		s.report.Skipped = append(s.report.Skipped, SkippedItem{Segment: id, Err: why})
+		s.report.Skipped = append(s.report.Skipped, SkippedItem{Segment: o.id, Err: why})
 	}
-	s.problem(unknownSegmentText(id, why))
+	if !o.seenBefore || isTransient(why) {
+		s.problem(unknownSegmentText(o.id, why))
+	}
 	return nil
 }
 
@@ -270,9 +275,12 @@ func unknownSegmentText(id fsapi.SegmentID, err error) string {
 // decideUnopened handles a segment whose directory could not be read.
 func (s *orphanSweep) decideUnopened(ctx context.Context, o *orphan, mayDelete bool, why error) error {
 	tooFew := errors.Is(why, adopt.ErrTooFewShards)
+	inherited, err := s.isInherited(ctx, o, why)
 	switch {
-	case ctx.Err() != nil:
-		return ctxErr(ctx)
+	case err != nil || ctx.Err() != nil:
+		return s.keep(ctx, o.parts, err)
+	case inherited:
+		return s.keepForeign(ctx, o)
 	case s.isUndecodable(why) && mayDelete:
 		return s.deleteOrphan(ctx, o.parts)
 	case fsapi.KindOf(why) == fsapi.NotExist && o.dead: // Collect has deleted it since the listing
@@ -281,7 +289,7 @@ func (s *orphanSweep) decideUnopened(ctx context.Context, o *orphan, mayDelete b
 		return s.decideDamaged(ctx, o, why)
 	}
 	if s.wantsNewFiles(&o.quarantine) || s.rewound && isTransient(why) {
-		if err := s.notAdopted(ctx, o.id, why); err != nil {
+		if err := s.notAdopted(ctx, o, why); err != nil {
 			return err
 		}
 	}
@@ -293,7 +301,42 @@ func (s *orphanSweep) decideUnopened(ctx context.Context, o *orphan, mayDelete b
 		return nil
 	}
 	q := o.quarantine
-	q.Damaged = true // the other shards may be on the drives of another store
+	q.Damaged = true // the other shards may be on drives that this metadata does not know
+	return s.putQuarantine(ctx, o, q)
+}
+
+// isInherited reports whether a segment that does not open may be that of a store which had its drive before. The segment
+// alone cannot tell if it is unencrypted, or if its other shards are on that store's other drives.
+func (s *orphanSweep) isInherited(ctx context.Context, o *orphan, why error) (bool, error) {
+	ambiguous := errors.Is(why, blob.ErrMaybeForeign) || errors.Is(why, adopt.ErrTooFewShards)
+	if !ambiguous || !adopt.IsPermanent(why) || o.dead || o.quarantine.Cause == meta.CauseCrash || s.o.HadOtherOwner == nil {
+		return false, nil
+	}
+	for _, p := range o.parts {
+		had, known := s.hadOtherOwner[p.Drive]
+		if !known {
+			var err error
+			if had, err = s.o.HadOtherOwner(ctx, p.On); err != nil {
+				return false, err
+			}
+			s.hadOtherOwner[p.Drive] = had
+		}
+		if !had {
+			return false, nil
+		}
+	}
+	return true, nil
+}
+
+// keepForeign records that a segment is another store's. Only ReleaseForeign deletes it.
+func (s *orphanSweep) keepForeign(ctx context.Context, o *orphan) error {
+	if s.request.Quarantine == ReleaseForeign {
+		s.unreadable = append(s.unreadable, o.parts)
+	} else {
+		s.report.Quarantined += len(o.parts)
+	}
+	q := o.quarantine
+	q.Cause = meta.CauseForeign
 	return s.putQuarantine(ctx, o, q)
 }
 
@@ -307,13 +350,7 @@ func (s *orphanSweep) decideDamaged(ctx context.Context, o *orphan, why error) e
 				return s.keep(ctx, o.parts, err)
 			}
 		}
-		q.Cause = meta.CauseForeign
-		if action == ReleaseForeign {
-			s.unreadable = append(s.unreadable, o.parts)
-		} else {
-			s.report.Quarantined += len(o.parts)
-		}
-		return s.putQuarantine(ctx, o, q)
+		return s.keepForeign(ctx, o)
 	}
 	old := s.oldEnough(o.parts, s.request.SkipDelay)
 	deleting := s.request.DeleteUnreadable && old || o.quarantined && action.releases()

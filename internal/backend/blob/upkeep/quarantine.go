@@ -125,7 +125,7 @@ func (s *orphanSweep) reviewUnlisted(ctx context.Context, id fsapi.SegmentID) er
 	seg, err := s.o.Meta.Segment(ctx, id)
 	switch {
 	case err == nil:
-		return s.reviewAdopted(ctx, &orphan{id: id, recorded: true, quarantined: true, quarantine: q}, &seg)
+		return s.reviewAdopted(ctx, &orphan{id: id, recorded: true, quarantined: true, quarantine: q, seenBefore: true}, &seg)
 	case !errors.Is(err, fsapi.NotExist):
 		return err
 	case len(s.bytesOf(nil, q.Bytes)) > 0: // it waits for its drive
@@ -146,7 +146,7 @@ func (s *orphanSweep) reviewAdopted(ctx context.Context, o *orphan, seg *fsapi.S
 	}
 	c, err := s.adopter.ExamineRecorded(ctx, seg)
 	if err != nil {
-		return s.notAdopted(ctx, o.id, err)
+		return s.notAdopted(ctx, o, err)
 	}
 	return s.adoptSegment(ctx, o, c, c.UnknownShare() > 0)
 }

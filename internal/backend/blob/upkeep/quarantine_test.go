@@ -357,6 +357,28 @@ func TestForeignSegmentsStay(t *testing.T) {
 	}
 }
 
+// One disk of another store has too few shards to show whose they are. They never expire, and a further shard is tried.
+func TestSingleShardsStay(t *testing.T) {
+	for _, takenOver := range []bool{false, true} {
+		r, data := copiesRig(t, "warm:2+1", map[string]int{"warm": 3}), random(1, 60_000)
+		r.unrecorded(data)
+		r.drives[2].Clear()
+		plug := r.unplug(r.drives[1])
+		r.rewind(meta.Rewind{Rollback: true})
+		if takenOver {
+			r.up.SetTakenOver()
+			r.gc(upkeep.GCOptions{Quarantine: upkeep.ReleaseQuarantine})
+			r.wantQuarantine(meta.CauseForeign)
+		}
+		r.wantBlobsAfterGC(2)
+		r.clock.Advance(2 * upkeep.QuarantineTime)
+		r.wantBlobsAfterGC(2)
+		plug()
+		r.gc(upkeep.GCOptions{Quarantine: upkeep.RestoreQuarantine})
+		r.wantLostAndFound(data)
+	}
+}
+
 // A damaged segment does not expire, and deleting it on request first saves what can be read.
 func TestUnreadableUnknownSegmentIsSalvaged(t *testing.T) {
 	r, data := newRig(t, 1), random(1, 60_000)

@@ -159,6 +159,8 @@ type Options struct {
 	MustKeep func(s *fsapi.Segment) bool
 	// Preserved reports whether a drive has another history, and is left as it is. It must be fast. Nil: none is.
 	Preserved func(id fsapi.DriveID) bool
+	// HadOtherOwner reports whether a drive was taken over from another store. Nil: none was.
+	HadOtherOwner func(context.Context, drive.Drive) (bool, error)
 	// AddLostFile replaces that of Meta where volumes are open.
 	AddLostFile func(context.Context, fsapi.VolumeID, meta.LostFile) error
 	// AfterCrash has Run begin with an orphan sweep.
