@@ -9,26 +9,25 @@ import (
 // the file has stored already.
 const minEarlyFlushBytes = 4 << 20
 
-// earlyFlusher offloads the staged writes of an upload (see offload.go) while its body still arrives, so that the
+// An early flush offloads the staged writes of an upload (see offload.go) while its body still arrives, so that the
 // node's link carries the copies out and the body in at the same time.
 //
-// An early flush ends with the last complete chunk, and the rest stays staged. The file thus has the chunks that a
+// It ends with the last complete chunk, and the rest stays staged. The file thus has the chunks that a
 // single flush would give it, and deduplicates alike.
-type earlyFlusher struct{ wb *writeback }
 
-// startLocked starts an early flush in the background if one is due. After a failure the writes stay staged. REQUIRES n.mu.
-func (e earlyFlusher) startLocked(n *node) {
+// startEarlyFlushLocked starts an early flush in the background if one is due. After a failure the writes stay staged. REQUIRES n.mu.
+func (wb *writeback) startEarlyFlushLocked(n *node) {
 	writes := earlyWritesLocked(n)
-	if e.wb.o.StoreStaged == nil || len(writes) == 0 || writes[0].triedEarly || e.wb.closed.Load() || !n.flushMu.TryLock() {
+	if wb.o.StoreStaged == nil || len(writes) == 0 || writes[0].triedEarly || wb.closed.Load() || !n.flushMu.TryLock() {
 		return
 	}
 	writes[0].triedEarly = true
 	n.pin()
-	e.wb.tasks.Go(func() {
+	wb.tasks.Go(func() {
 		defer n.unpin()
-		e.wb.tryOffload(n, 0, true)
+		wb.tryOffload(n, 0, true)
 		n.flushMu.Unlock()
-		e.wb.requeue(n)
+		wb.requeue(n)
 	})
 }
 

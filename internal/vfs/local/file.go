@@ -480,7 +480,7 @@ func (wb *writeback) syncNode(ctx context.Context, n *node) error {
 		if err := wb.syncLocal(ctx, n); err != nil || pol.Ack != policy.AckRemote {
 			return err
 		}
-		return syncToBucket(ctx, wb, n, pol.Copies)
+		return wb.syncToBucket(ctx, n, pol.Copies)
 	})
 }
 

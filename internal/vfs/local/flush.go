@@ -129,7 +129,7 @@ func (wb *writeback) fillBatches(n *node, all bool) error {
 	for {
 		f, l := wb.openBatch(n, pol)
 		n.mu.Lock()
-		tailCutter{wb}.reopenTailLocked(n, pol, !all)
+		wb.reopenTailLocked(n, pol, !all)
 		pieces, res := l.collectLocked(&wb.pages, max(min(maxBytes, usableSpace(f.blobs)), minBytes))
 		size, tailEnd := n.in.Size, n.tail.end
 		idle := n.data == nil || n.data.unflushedBytes < streamThreshold/2
@@ -417,7 +417,7 @@ func (wb *writeback) flushGroup(group []*node, preferSegments bool) {
 		}
 	}
 	for _, n := range group {
-		tailCutter{wb}.mergeTail(n)
+		wb.mergeTail(n)
 		wb.requeue(n)
 	}
 }
@@ -825,7 +825,7 @@ func (wb *writeback) flushGroupFully(group []*node) (first error) {
 // flushUnlessReplayed is flushNode, but during shutdown it ignores staged writes that clients will replay to the next server.
 func (wb *writeback) flushUnlessReplayed(n *node) error {
 	err := wb.flushNode(n)
-	tailCutter{wb}.mergeTail(n) // before a snapshot can share it
+	wb.mergeTail(n) // before a snapshot can share it
 	if errors.Is(err, vfs.ErrServerStopping) || errors.Is(err, vfs.ErrSessionEnding) && wb.closed.Load() {
 		return nil
 	}

@@ -36,7 +36,7 @@ type offloadBatch struct {
 	flushBatch
 	key    offloadKey
 	pieces []vfs.StagedRange // of all its files
-	early  []*inodeFlush     // those of an earlyFlusher
+	early  []*inodeFlush     // see earlyflush.go
 	slots  chan struct{}     // of its machine
 }
 
@@ -115,7 +115,7 @@ func (wb *writeback) flushStagedFiles(nodes []*node) {
 	_ = all.Wait() // each node has its error on record
 }
 
-// tryOffload has the buffering machine store n's oldest staged writes, and reports success. early is for an earlyFlusher.
+// tryOffload has the buffering machine store n's oldest staged writes, and reports success. early is for an early flush.
 // REQUIRES n.flushMu.
 func (wb *writeback) tryOffload(n *node, last uint64, early bool) bool {
 	pol, err := wb.inherited.policyOf(wb.ctx, n)

@@ -77,7 +77,7 @@ func (l *arrivalLog) noteGap() {
 }
 
 // syncToBucket blocks until a bucket has the metadata, and the data that a sync of n covers. n has these copies.
-func syncToBucket(ctx context.Context, wb *writeback, n *node, copies []policy.Copy) error {
+func (wb *writeback) syncToBucket(ctx context.Context, n *node, copies []policy.Copy) error {
 	if !n.isDir() {
 		return wb.syncRemote(ctx, BucketWait{Copies: copies, Files: []fsapi.Ino{n.ino}})
 	}

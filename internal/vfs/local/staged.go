@@ -27,7 +27,7 @@ type stagedWrite struct {
 	sizeBefore int64         // file size before the write, lowered by later truncations
 	flush      *inodeFlush   // the flush that is storing it, or nil
 	flushEnd   int64         // the file offset up to which flush stores it
-	triedEarly bool          // an early flush has begun at Off: see earlyFlusher
+	triedEarly bool          // an early flush has begun at Off: see earlyflush.go
 	total      *atomic.Int64 // offloadTable.bytes, which counts N
 }
 
@@ -162,7 +162,7 @@ func (fs *FS) tryStageWrite(ctx context.Context, c *fsapi.Cred, n *node, g *vers
 	n.revalidateStableReadersLocked(before, p.Off, nil)
 	n.recordAppliedLocked(c, appendOff)
 	if !appends && (c.Door.Role == fsapi.RoleRequest || c.Door.Role == fsapi.RoleVersionOwner) {
-		earlyFlusher{&fs.writeback}.startLocked(n)
+		fs.writeback.startEarlyFlushLocked(n)
 	}
 	n.mu.Unlock()
 	fs.stats.writtenBytes.Add(p.N)

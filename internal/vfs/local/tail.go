@@ -33,9 +33,6 @@ type fileTail struct {
 	credit int64 // bytes that mergeTail may rewrite
 }
 
-// tailCutter removes the seams of a volume's files.
-type tailCutter struct{ wb *writeback }
-
 // recutBytes returns how much must follow a seam before a flush removes it. Small appends thus stay cheap, and no byte
 // is stored much more than twice.
 func recutBytes(c policy.Chunking) int64 { return int64(max(c.Max, c.Fixed, maxSmallFileBytes)) }
@@ -99,18 +96,18 @@ func hasDueSeam(n *node, pol *effectivePolicy) bool {
 
 // reopenTailLocked makes the stored tail dirty again if a seam is due, so that it is cut together with the appended bytes.
 // REQUIRES n.flushMu and n.mu, which it releases while it reads.
-func (tc tailCutter) reopenTailLocked(n *node, pol *effectivePolicy, streaming bool) {
-	tc.reopenRunningTailLocked(n, pol)
+func (wb *writeback) reopenTailLocked(n *node, pol *effectivePolicy, streaming bool) {
+	wb.reopenRunningTailLocked(n, pol)
 	seam, dirtyFrom := dueSeamLocked(n, pol.Chunking, streaming)
 	generation := n.extents.generation
 	if seam == 0 {
 		return
 	}
 	n.mu.Unlock()
-	ctx, cancel := context.WithTimeout(tc.wb.ctx, tailTimeout)
+	ctx, cancel := context.WithTimeout(wb.ctx, tailTimeout)
 	defer cancel()
-	exts := tc.tailExtents(ctx, n, pol, seam, dirtyFrom)
-	data := tc.readTail(ctx, n, exts)
+	exts := wb.tailExtents(ctx, n, pol, seam, dirtyFrom)
+	data := wb.readTail(ctx, n, exts)
 
 	n.mu.Lock()
 	_, still := dueSeamLocked(n, pol.Chunking, streaming)
@@ -120,17 +117,17 @@ func (tc tailCutter) reopenTailLocked(n *node, pol *effectivePolicy, streaming b
 	}
 	d, from := n.data, exts[0].Off
 	if b := d.blocks[from>>blockShift]; b != nil && int64(b.flushedTo) >= from&blockMask {
-		d.discardRange(&tc.wb.pages, from&^blockMask, from) // these bytes are stored, and the write below would make them dirty
+		d.discardRange(&wb.pages, from&^blockMask, from) // these bytes are stored, and the write below would make them dirty
 	}
 	d.read(data, from, nil) // buffered bytes are newer (W1)
-	d.write(&tc.wb.pages, data, from, 0)
+	d.write(&wb.pages, data, from, 0)
 	n.tail.end = from
 }
 
 // reopenRunningTailLocked handles an append behind a flush that still waits for the drives. The last chunk of that flush
 // is still buffered, and becomes dirty again. If that would leave a seam, it waits until the tail is stored. REQUIRES
 // n.flushMu, an open batch, and n.mu, which it releases while it waits.
-func (tc tailCutter) reopenRunningTailLocked(n *node, pol *effectivePolicy) {
+func (wb *writeback) reopenRunningTailLocked(n *node, pol *effectivePolicy) {
 	d, t := n.data, &n.tail
 	if d == nil || !t.forced || !isRunning(n.lastBatch) || n.openBatch.bytes > 0 || keepsSeams(pol) {
 		return
@@ -146,7 +143,7 @@ func (tc tailCutter) reopenRunningTailLocked(n *node, pol *effectivePolicy) {
 		n.mu.Lock()
 		return
 	}
-	d.write(&tc.wb.pages, data, t.cut, 0) // which leaves the memory of the running flush alone
+	d.write(&wb.pages, data, t.cut, 0) // which leaves the memory of the running flush alone
 	d.unflushedBytes -= first.unflushedBytes()
 	first.flushedTo = at
 	d.unflushedBytes += first.unflushedBytes()
@@ -162,32 +159,32 @@ func needsMergeLocked(n *node) bool {
 }
 
 // mergeTail removes the seams of a closed file. Like defragmentation it changes no attribute. The caller holds no node.flushMu.
-func (tc tailCutter) mergeTail(n *node) {
+func (wb *writeback) mergeTail(n *node) {
 	due := func() (fileTail, bool) {
 		n.mu.RLock()
 		defer n.mu.RUnlock()
-		return n.tail, needsMergeLocked(n) && n.tail.end > int64(tc.wb.o.MaxInlineBytes)
+		return n.tail, needsMergeLocked(n) && n.tail.end > int64(wb.o.MaxInlineBytes)
 	}
 	if _, ok := due(); !ok {
 		return
 	}
 	n.flushMu.Lock()
 	defer n.flushMu.Unlock()
-	ctx, cancel := context.WithTimeout(tc.wb.ctx, tailTimeout)
+	ctx, cancel := context.WithTimeout(wb.ctx, tailTimeout)
 	defer cancel()
 	t, ok := due()
-	pol, err := tc.wb.inherited.policyOf(ctx, n)
+	pol, err := wb.inherited.policyOf(ctx, n)
 	if !ok || err != nil {
 		return
 	}
-	old := tc.tailExtents(ctx, n, pol, t.seam, t.end)
+	old := wb.tailExtents(ctx, n, pol, t.seam, t.end)
 	if len(old) > 0 && t.end-old[0].Off > t.credit {
 		return
 	}
-	data := tc.readTail(ctx, n, old)
+	data := wb.readTail(ctx, n, old)
 	if data != nil {
-		if err := tc.swapTail(ctx, n, pol, old, data); err != nil {
-			tc.wb.o.Log.Debug("the last chunks of a file are not merged", "ino", n.ino, "err", err)
+		if err := wb.swapTail(ctx, n, pol, old, data); err != nil {
+			wb.o.Log.Debug("the last chunks of a file are not merged", "ino", n.ino, "err", err)
 		}
 	}
 	n.mu.Lock()
@@ -197,8 +194,8 @@ func (tc tailCutter) mergeTail(n *node) {
 }
 
 // swapTail stores data again and replaces its extents old, unless these have changed or are shared.
-func (tc tailCutter) swapTail(ctx context.Context, n *node, pol *effectivePolicy, old []fsapi.Extent, data []byte) error {
-	b := tc.wb.o.Blob.NewBatch(ctx, tc.wb.vol, pol.class)
+func (wb *writeback) swapTail(ctx context.Context, n *node, pol *effectivePolicy, old []fsapi.Extent, data []byte) error {
+	b := wb.o.Blob.NewBatch(ctx, wb.vol, pol.class)
 	defer b.Abort()
 	if _, err := b.Add(ctx, n.ino, old[0].Off, data, false); err != nil {
 		return err
@@ -211,7 +208,7 @@ func (tc tailCutter) swapTail(ctx context.Context, n *node, pol *effectivePolicy
 	for _, e := range stored.Extents {
 		s.Parts[0].New, s.Verified[e.Chunk] = append(s.Parts[0].New, e.Extent), true // Add has checked the duplicates
 	}
-	err = tc.wb.updateShared(func(tx *meta.Tx) error {
+	err = wb.updateShared(func(tx *meta.Tx) error {
 		_, err := tx.Swap(s)
 		return err
 	})
@@ -220,11 +217,11 @@ func (tc tailCutter) swapTail(ctx context.Context, n *node, pol *effectivePolicy
 
 // tailExtents returns the adjoining extents from the one before seam to the last, which must reach end. It returns nil if
 // the file has no such tail, as when it is overwritten in place, or if rewriting it would lower what it survives.
-func (tc tailCutter) tailExtents(ctx context.Context, n *node, pol *effectivePolicy, seam, end int64) []fsapi.Extent {
+func (wb *writeback) tailExtents(ctx context.Context, n *node, pol *effectivePolicy, seam, end int64) []fsapi.Extent {
 	if keepsSeams(pol) || end-seam > 2*recutBytes(pol.Chunking)+slabSize {
 		return nil
 	}
-	exts, err := tc.wb.loadExtents(ctx, n, seam-1, end+blockSize, maxTailExtents)
+	exts, err := wb.loadExtents(ctx, n, seam-1, end+blockSize, maxTailExtents)
 	exts = slices.DeleteFunc(exts, func(e fsapi.Extent) bool { return e.Kind == fsapi.ExtentUnwritten })
 	if err != nil || len(exts) == 0 {
 		return nil
@@ -233,7 +230,7 @@ func (tc tailCutter) tailExtents(ctx context.Context, n *node, pol *effectivePol
 		return nil
 	}
 	for i := range exts {
-		if i > 0 && exts[i].Off != exts[i-1].End() || !tc.hasOnlyFirstCopy(ctx, &exts[i], pol) {
+		if i > 0 && exts[i].Off != exts[i-1].End() || !wb.hasOnlyFirstCopy(ctx, &exts[i], pol) {
 			return nil
 		}
 	}
@@ -241,28 +238,28 @@ func (tc tailCutter) tailExtents(ctx context.Context, n *node, pol *effectivePol
 }
 
 // hasOnlyFirstCopy reports whether an extent is stored no better than a new write is, which gets its further copies later.
-func (tc tailCutter) hasOnlyFirstCopy(ctx context.Context, e *fsapi.Extent, pol *effectivePolicy) bool {
+func (wb *writeback) hasOnlyFirstCopy(ctx context.Context, e *fsapi.Extent, pol *effectivePolicy) bool {
 	if e.Kind == fsapi.ExtentInline {
 		return true
 	}
-	c, err := tc.wb.o.Meta.Chunk(ctx, tc.wb.vol, e.Chunk)
+	c, err := wb.o.Meta.Chunk(ctx, wb.vol, e.Chunk)
 	if err != nil || c.Loc.Segment.IsJournal() {
 		return err == nil
 	}
-	s, err := tc.wb.o.Meta.Segment(ctx, c.Loc.Segment)
+	s, err := wb.o.Meta.Segment(ctx, c.Loc.Segment)
 	return err == nil && len(s.Copies) == 1 && s.Copies[0].MatchesLayout(pol.Copies[0]) && s.Copies[0].Count() <= pol.Copies[0].Width()
 }
 
 // readTail returns the bytes of adjoining extents, or nil if there are none or they cannot be read.
-func (tc tailCutter) readTail(ctx context.Context, n *node, exts []fsapi.Extent) []byte {
+func (wb *writeback) readTail(ctx context.Context, n *node, exts []fsapi.Extent) []byte {
 	if len(exts) == 0 {
 		return nil
 	}
 	data := make([]byte, exts[len(exts)-1].End()-exts[0].Off)
 	for i := range exts {
 		e := &exts[i]
-		if err := tc.wb.o.Blob.ReadExtent(blob.Scanning(ctx), tc.wb.vol, e, 0, data[e.Off-exts[0].Off:][:e.Len]); err != nil {
-			tc.wb.o.Log.Debug("the last chunks of a file cannot be read, and keep their boundaries", "ino", n.ino, "err", err)
+		if err := wb.o.Blob.ReadExtent(blob.Scanning(ctx), wb.vol, e, 0, data[e.Off-exts[0].Off:][:e.Len]); err != nil {
+			wb.o.Log.Debug("the last chunks of a file cannot be read, and keep their boundaries", "ino", n.ino, "err", err)
 			return nil
 		}
 	}

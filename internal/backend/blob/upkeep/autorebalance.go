@@ -43,11 +43,8 @@ func (sched *scheduler) RebalanceNote(kind string) string {
 	return "if the other drives are fuller, Strake moves its share of the old data there soon ('strake job list')"
 }
 
-// autoRebalancer is the part of the scheduler that owns scheduleState.Tiers.
-type autoRebalancer struct{ *scheduler }
-
 // startDueRebalances detects new drives and starts rebalance jobs for their tiers.
-func (sched autoRebalancer) startDueRebalances(ctx context.Context) error {
+func (sched *scheduler) startDueRebalances(ctx context.Context) error {
 	if sched.o.RebalanceAfter <= 0 {
 		return nil
 	}
@@ -74,13 +71,13 @@ func (sched autoRebalancer) startDueRebalances(ctx context.Context) error {
 }
 
 // ageOf returns the age of a stored Unix ms time. If the clock was set back, it returns the absolute distance.
-func (sched autoRebalancer) ageOf(ms int64) time.Duration {
+func (sched *scheduler) ageOf(ms int64) time.Duration {
 	return sched.o.Clock.Now().Sub(time.UnixMilli(ms)).Abs()
 }
 
 // countDrives compares the drive records with the stored summary. On the first count no drive is new. degraded lists
 // the tiers with an offline drive that may return soon.
-func (sched autoRebalancer) countDrives(ctx context.Context) (tiers map[string]tierDrives, degraded map[string]bool, err error) {
+func (sched *scheduler) countDrives(ctx context.Context) (tiers map[string]tierDrives, degraded map[string]bool, err error) {
 	records, err := sched.o.Meta.Drives(ctx)
 	if err != nil {
 		return nil, nil, err
@@ -111,7 +108,7 @@ func (sched autoRebalancer) countDrives(ctx context.Context) (tiers map[string]t
 
 // driveReturned marks a tier for rebalancing when one of its drives is online again. A drained drive counts as new. An
 // offline drive was omitted from any plan made meanwhile, for example after a failover, so that job is repeated.
-func (sched autoRebalancer) driveReturned(ctx context.Context, id fsapi.DriveID, wasOffline bool) error {
+func (sched *scheduler) driveReturned(ctx context.Context, id fsapi.DriveID, wasOffline bool) error {
 	d, err := sched.o.Drives.Drive(id)
 	if err != nil || d.Info().Kind == bucketKind {
 		return nil //nolint:nilerr // it was removed
@@ -127,7 +124,7 @@ func (sched autoRebalancer) driveReturned(ctx context.Context, id fsapi.DriveID,
 }
 
 // startRebalance starts the job for a tier that has grown, unless one exists. finished means that no further job is needed.
-func (sched autoRebalancer) startRebalance(ctx context.Context, tier string, grown time.Time) (finished bool, err error) {
+func (sched *scheduler) startRebalance(ctx context.Context, tier string, grown time.Time) (finished bool, err error) {
 	jobs, err := sched.Runner.Jobs(ctx)
 	if err != nil {
 		return false, err

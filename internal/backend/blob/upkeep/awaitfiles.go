@@ -276,7 +276,7 @@ func (w *fileWait) uploadSegment(ctx context.Context, id fsapi.SegmentID) bool {
 
 // completeInTurn is completeCopiesExcept for the queue. It writes to buckets last, and not while AwaitFiles does: so nothing
 // is uploaded twice, and an attempt that hangs at a disk holds no fsync up.
-func completeInTurn(ctx context.Context, c *pendingCopier, id fsapi.SegmentID, deferred func(fsapi.CopySpec, int64) bool) error {
+func (c *pendingCopier) completeInTurn(ctx context.Context, id fsapi.SegmentID, deferred func(fsapi.CopySpec, int64) bool) error {
 	var uploads []fsapi.CopySpec
 	err := c.copies.completeCopiesExcept(ctx, id, func(spec fsapi.CopySpec, size int64) bool {
 		if !isBucketTier(c.o.Drives, spec.Tier) {

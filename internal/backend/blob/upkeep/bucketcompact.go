@@ -27,7 +27,7 @@ type bucketTerms struct {
 	paidAhead bool // a provider bills its storage whether or not it is deleted now
 }
 
-func bucketTermsOf(m *copyManager, s *fsapi.Segment) (t bucketTerms) {
+func (m *copyManager) bucketTermsOf(s *fsapi.Segment) (t bucketTerms) {
 	local := false
 	for i := range s.Copies {
 		c, billed := &s.Copies[i], false
@@ -53,7 +53,7 @@ func (cp *compactor) isSparse(s meta.SegmentUse, requested bool) bool {
 	if sparse := liveBelow(s, cp.o.LiveRatio); !sparse || requested {
 		return sparse
 	}
-	t := bucketTermsOf(cp.copies, &s.Segment)
+	t := cp.copies.bucketTermsOf(&s.Segment)
 	return !t.paidAhead && (!t.download || liveBelow(s, cp.o.LiveRatio/downloadRatioDivisor))
 }
 
@@ -66,6 +66,6 @@ func (cp *compactor) isTiny(s meta.SegmentUse) bool {
 	if _, held := cp.copies.gathering.deadline(s.ID); held {
 		return false
 	}
-	t := bucketTermsOf(cp.copies, &s.Segment)
+	t := cp.copies.bucketTermsOf(&s.Segment)
 	return !t.inBucket || !t.paidAhead && s.Payload < full/bucketMergeFactor
 }

@@ -188,7 +188,7 @@ func (tm *tierManager) extendBackoff(id fsapi.DriveID, spared bool) {
 
 // demote writes the evictable copy below a tier that a segment lacks, before its copy on that tier is evicted. A NAS thus gets
 // the data that was written while it was unreachable, full or not yet added. The copy is optional, so a failure is ignored.
-func demote(ctx context.Context, tm *tierManager, s *fsapi.Segment, tier string) {
+func (tm *tierManager) demote(ctx context.Context, s *fsapi.Segment, tier string) {
 	for _, w := range s.Want {
 		due := tm.o.Tiering.evictionTime(s, w)
 		if w.Evictable && fsapi.TierRank(w.Tier) > fsapi.TierRank(tier) && s.FindCopy(w) == nil && hasColderPinned(s, w.Tier) &&

@@ -170,7 +170,7 @@ func (h *healer) healAll(ctx context.Context, t *job.Task, m *pageMover, tried m
 func (h *healer) healParts(ctx context.Context, s *fsapi.Segment, drives []fsapi.DriveID) error {
 	var errs []error
 	for _, on := range drives {
-		err := repairOrVacate(ctx, h.migrator.collector.compactor, s, on)
+		err := h.migrator.collector.compactor.repairOrVacate(ctx, s, on)
 		if errs = append(errs, err); err == nil {
 			h.o.Damage.Clear(ctx, s.ID, on)
 			h.o.Log.Warn("repaired a replica", "segment", s.ID, "drive", on)

@@ -55,7 +55,7 @@ func (q *pendingQueue) mirrorEntry(ctx context.Context, p meta.Pending) {
 	e := queueEntry{size: p.Size, since: p.Since.UnixNano(), next: p.NextAttempt.UnixNano(), attempts: int32(p.Attempts), fresh: true}
 	if s, err := q.copies.o.Meta.Segment(ctx, p.Segment); err == nil {
 		e.fresh, e.volume = p.Since.Equal(s.Created), s.Volume
-		e.needsBucket = !e.fresh && len(awaitedTiers(q.copies, &s)) > 0
+		e.needsBucket = !e.fresh && len(q.copies.awaitedTiers(&s)) > 0
 	}
 	q.put(p.Segment, e, p.Err)
 }
@@ -95,7 +95,7 @@ func (q *pendingQueue) recentPending(ctx context.Context, d time.Duration) (list
 
 // awaitedTiers returns the tiers of a segment's pending copies that may be the one that ack=remote promises. That is never
 // so on a tier with a writable drive of another kind, nor if buckets alone can serve the segment already.
-func awaitedTiers(m *copyManager, s *fsapi.Segment) (tiers []string) {
+func (m *copyManager) awaitedTiers(s *fsapi.Segment) (tiers []string) {
 	notBucket := func(id fsapi.DriveID) bool {
 		d, err := m.o.Drives.Drive(id)
 		return err != nil || d.Info().Kind != bucketKind

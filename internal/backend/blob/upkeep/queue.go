@@ -180,7 +180,7 @@ func (c *pendingCopier) AttemptPending(ctx context.Context, p meta.Pending) erro
 	if c.gather.offer(drive.Background(ctx), p, true) {
 		return nil
 	}
-	err := completeInTurn(blob.TakingTurns(drive.Background(ctx)), c, p.Segment, func(spec fsapi.CopySpec, size int64) bool {
+	err := c.completeInTurn(blob.TakingTurns(drive.Background(ctx)), p.Segment, func(spec fsapi.CopySpec, size int64) bool {
 		return c.copies.tierSpinsDown(spec.Tier) && c.copies.spindown.deferWrite(spec.Tier, p.Segment, size, c.o.Clock.Now())
 	})
 	err = c.gather.compactor.vacateIfDamaged(drive.Background(ctx), p.Segment, err)

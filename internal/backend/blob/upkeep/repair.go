@@ -45,8 +45,8 @@ func (mg *migrator) runRescue(ctx context.Context, t *job.Task) error {
 				return false, nil
 			}
 			var errs []error
-			for _, d := range drivesToRebuild(mg.copies, &s.Segment) {
-				errs = append(errs, moveOrVacate(ctx, mg, s.ID, d))
+			for _, d := range mg.copies.drivesToRebuild(&s.Segment) {
+				errs = append(errs, mg.moveOrVacate(ctx, s.ID, d))
 			}
 			return true, errors.Join(errs...)
 		})
@@ -56,18 +56,18 @@ func (mg *migrator) runRescue(ctx context.Context, t *job.Task) error {
 
 // isCritical reports whether a segment has parts to rebuild and would not survive another drive failure.
 func (mg *migrator) isCritical(s *meta.SegmentUse) bool {
-	return s.Condemned.IsZero() && mg.copies.diskTolerance(&s.Segment) == 0 && len(drivesToRebuild(mg.copies, &s.Segment)) > 0
+	return s.Condemned.IsZero() && mg.copies.diskTolerance(&s.Segment) == 0 && len(mg.copies.drivesToRebuild(&s.Segment)) > 0
 }
 
 // drivesToRebuild returns the unreadable drives of a segment whose parts cannot wait for them.
-func drivesToRebuild(m *copyManager, seg *fsapi.Segment) []fsapi.DriveID {
-	return slices.DeleteFunc(m.unreadableDrives(seg), func(id fsapi.DriveID) bool { return waitsForDrive(m, seg, id) })
+func (m *copyManager) drivesToRebuild(seg *fsapi.Segment) []fsapi.DriveID {
+	return slices.DeleteFunc(m.unreadableDrives(seg), func(id fsapi.DriveID) bool { return m.waitsForDrive(seg, id) })
 }
 
 // waitsForDrive reports whether the parts of a segment on an offline drive stay there until it returns or is removed. That holds
 // for copies that a repair would only evict. A NAS that is off for a night would lose all of them, each after a download
 // from the bucket, and no data would be safer.
-func waitsForDrive(m *copyManager, seg *fsapi.Segment, id fsapi.DriveID) bool {
+func (m *copyManager) waitsForDrive(seg *fsapi.Segment, id fsapi.DriveID) bool {
 	if m.o.Drives.State(id) != drive.Offline || m.o.Leaving != nil && m.o.Leaving(id) {
 		return false
 	}
@@ -111,7 +111,7 @@ func (mg *migrator) runRepair(ctx context.Context, t *job.Task) error {
 			}
 			return m.movePage(ctx, page, func(s *meta.SegmentUse) (bool, error) {
 				n := mg.copies.diskTolerance(&s.Segment)
-				if n > pass && pass != passRest || waitsForDrive(mg.copies, &s.Segment, id) {
+				if n > pass && pass != passRest || mg.copies.waitsForDrive(&s.Segment, id) {
 					return false, nil
 				}
 				if n < 0 {
@@ -120,7 +120,7 @@ func (mg *migrator) runRepair(ctx context.Context, t *job.Task) error {
 					}
 					return false, nil
 				}
-				return true, moveOrVacate(ctx, mg, s.ID, id)
+				return true, mg.moveOrVacate(ctx, s.ID, id)
 			})
 		})
 		if errors.Is(err, errDriveReturned) {
@@ -176,7 +176,7 @@ func (mg *migrator) runEvacuate(ctx context.Context, t *job.Task) error {
 		err := mg.walkSegments(ctx, t, nil, after, partOn(id), func(page []meta.SegmentUse) (int64, int64, error) {
 			return m.movePage(ctx, page, func(s *meta.SegmentUse) (bool, error) {
 				found.Add(1)
-				return true, moveOrVacate(ctx, mg, s.ID, id)
+				return true, mg.moveOrVacate(ctx, s.ID, id)
 			})
 		})
 		fullPass := after.IsZero()

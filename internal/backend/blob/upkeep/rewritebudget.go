@@ -19,7 +19,7 @@ type rewriteBudget struct {
 
 // admit returns a postponedError if s must be downloaded, and the rewrites of its volume have failed too often.
 func (b *rewriteBudget) admit(s *fsapi.Segment) error {
-	if err := b.byVolume.Check(s.Volume, b.copies.o.Clock.Now()); err != nil && bucketTermsOf(b.copies, s).download {
+	if err := b.byVolume.Check(s.Volume, b.copies.o.Clock.Now()); err != nil && b.copies.bucketTermsOf(s).download {
 		return postponedError{err}
 	}
 	return nil
@@ -35,7 +35,7 @@ func (b *rewriteBudget) noteWrite(ctx context.Context, r *rewriter, err error) {
 			continue
 		}
 		seen[from.Segment] = true
-		if s, err := b.copies.o.Meta.Segment(ctx, from.Segment); err == nil && bucketTermsOf(b.copies, &s).download {
+		if s, err := b.copies.o.Meta.Segment(ctx, from.Segment); err == nil && b.copies.bucketTermsOf(&s).download {
 			downloaded = min(downloaded+s.Size, r.maxBytes)
 		}
 	}
@@ -51,7 +51,7 @@ func (b *rewriteBudget) noteWrite(ctx context.Context, r *rewriter, err error) {
 // read calls fn, which reads the live frames of s. It returns fsapi.Corrupt instead if they must be downloaded, and have
 // too often been found damaged.
 func (b *rewriteBudget) read(s meta.SegmentUse, fn func() error) error {
-	if !bucketTermsOf(b.copies, &s.Segment).download {
+	if !b.copies.bucketTermsOf(&s.Segment).download {
 		return fn()
 	}
 	if err := b.bySegment.Check(s.ID, b.copies.o.Clock.Now()); err != nil {

@@ -82,7 +82,7 @@ func (r *rewriter) requirements(ctx context.Context, segs []fsapi.Segment, sourc
 			}
 			tiers = append(tiers, r.copies.durableTiers(&from)...)
 			if remote && !isLost(&from) {
-				tiers = append(tiers, awaitedTiers(r.copies, &from)...)
+				tiers = append(tiers, r.copies.awaitedTiers(&from)...)
 			}
 		}
 		slices.Sort(tiers)

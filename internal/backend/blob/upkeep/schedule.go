@@ -179,7 +179,7 @@ func (sched *scheduler) saveSchedule(ctx context.Context) error {
 }
 
 func (sched *scheduler) scheduleOnce(ctx context.Context) error {
-	return errors.Join(sched.handleDriveChanges(ctx), sched.startDriveJobs(ctx), sched.healer.startHeal(ctx), sched.grace.endDue(ctx), sched.startPeriodicJobs(ctx), autoRebalancer{sched}.startDueRebalances(ctx))
+	return errors.Join(sched.handleDriveChanges(ctx), sched.startDriveJobs(ctx), sched.healer.startHeal(ctx), sched.grace.endDue(ctx), sched.startPeriodicJobs(ctx), sched.startDueRebalances(ctx))
 }
 
 // startPeriodicJobs starts the periodic jobs that are due. A job that never ran first becomes due one interval from now.
@@ -240,7 +240,7 @@ func (sched *scheduler) handleDriveChange(ctx context.Context, id fsapi.DriveID,
 		if d, err := sched.o.Drives.Drive(id); err == nil && d.Info().Spindown {
 			w.sweptAll = time.Time{}
 		}
-		if err := (autoRebalancer{sched}).driveReturned(ctx, id, offline); err != nil {
+		if err := sched.driveReturned(ctx, id, offline); err != nil {
 			return err
 		}
 	}
@@ -390,7 +390,7 @@ func (sched *scheduler) drivesInUse(ctx context.Context, ids map[fsapi.DriveID][
 	err = sched.o.Meta.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 		for i := range s.Copies {
 			for _, id := range s.Copies[i].Drives {
-				if _, ok := ids[id]; ok && s.Condemned.IsZero() && !waitsForDrive(sched.copier.copies, &s.Segment, id) {
+				if _, ok := ids[id]; ok && s.Condemned.IsZero() && !sched.copier.copies.waitsForDrive(&s.Segment, id) {
 					used[id] = true
 				}
 			}

@@ -364,7 +364,7 @@ func (scrub *scrubber) scrubPart(ctx context.Context, p segmentPart, sc scrubSco
 	case err != nil && ctx.Err() != nil:
 		return partUnchecked, err
 	case err != nil && (!fsapi.IsDamage(err) || !scrub.o.Drives.State(id).Readable()): // that says nothing about the part
-		if !sc.cursor.failedBefore(p) || !vacateUndelivered(ctx, scrub.compactor, p, err) {
+		if !sc.cursor.failedBefore(p) || !scrub.compactor.vacateUndelivered(ctx, p, err) {
 			sc.cursor.skip(p, fsapi.KindOf(err) == fsapi.NoDevice, err)
 		}
 		return partUnchecked, nil
@@ -420,7 +420,7 @@ func (m *copyManager) statPart(ctx context.Context, name string, size int64, on 
 
 func (scrub *scrubber) repairPart(ctx context.Context, s *fsapi.Segment, b BadPart, r *ScrubReport) {
 	scrub.counters.bad.Add(1)
-	b.RepairErr = repairOrVacate(ctx, scrub.compactor, s, b.Drive)
+	b.RepairErr = scrub.compactor.repairOrVacate(ctx, s, b.Drive)
 	b.Repaired = b.RepairErr == nil
 	if b.Repaired {
 		scrub.o.Damage.Clear(ctx, b.Segment, b.Drive)

@@ -265,7 +265,7 @@ func (t *Tiering) evictionTime(s *fsapi.Segment, w fsapi.CopySpec) time.Time {
 
 // tryEvict calls Evict and logs a failure. On success it increments both r.Evicted and count.
 func (tm *tierManager) tryEvict(ctx context.Context, s *fsapi.Segment, tier string, r *TierReport, count *int) {
-	demote(ctx, tm, s, tier)
+	tm.demote(ctx, s, tier)
 	err := tm.copies.Evict(ctx, s.ID, tier)
 	switch {
 	case err == nil:

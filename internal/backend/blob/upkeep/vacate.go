@@ -60,7 +60,7 @@ func (cp *compactor) vacateIfDamaged(ctx context.Context, id fsapi.SegmentID, co
 
 // repairOrVacate repairs a segment's parts on one drive. While another of its drives is unreachable, it does not vacate the
 // segment, since that drive may have an intact copy.
-func repairOrVacate(ctx context.Context, cp *compactor, s *fsapi.Segment, on fsapi.DriveID) error {
+func (cp *compactor) repairOrVacate(ctx context.Context, s *fsapi.Segment, on fsapi.DriveID) error {
 	err := cp.o.Store.Repair(ctx, s.ID, on)
 	if len(cp.copies.unreadableDrives(s)) > 0 {
 		return err
@@ -71,7 +71,7 @@ func repairOrVacate(ctx context.Context, cp *compactor, s *fsapi.Segment, on fsa
 // vacateUndelivered vacates a segment whose part keeps failing with cause although its drive serves other reads, and reports
 // whether it has. MinIO, for one, answers for a rotten object as in an outage: with a 503, or by closing the connection.
 // The part may yet be intact, so it is neither marked nor replaced in place (D28).
-func vacateUndelivered(ctx context.Context, cp *compactor, p segmentPart, cause error) bool {
+func (cp *compactor) vacateUndelivered(ctx context.Context, p segmentPart, cause error) bool {
 	gone := append(cp.copies.unreadableDrives(p.segment), p.drive())
 	d, err := cp.o.Drives.Drive(p.drive())
 	if err != nil || fsapi.FailureOf(cause) != fsapi.FailureUnavailable || fsapi.KindOf(cause) == fsapi.TimedOut ||
@@ -86,6 +86,6 @@ func vacateUndelivered(ctx context.Context, cp *compactor, p segmentPart, cause 
 }
 
 // moveOrVacate is MoveOff for a segment that may be damaged.
-func moveOrVacate(ctx context.Context, mg *migrator, id fsapi.SegmentID, from fsapi.DriveID) error {
+func (mg *migrator) moveOrVacate(ctx context.Context, id fsapi.SegmentID, from fsapi.DriveID) error {
 	return mg.collector.compactor.vacateIfDamaged(ctx, id, mg.copies.MoveOff(ctx, id, from, 0))
 }
