@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"log/slog"
@@ -177,6 +178,7 @@ func (f *Follower) Redirect(ctx context.Context, source Source, from string, acc
 
 func (f *Follower) run(ctx context.Context) {
 	for fails := 0; ctx.Err() == nil; {
+		f.refreshSource(ctx, fails > 0)
 		err := f.syncAndWait(ctx)
 		if ctx.Err() != nil {
 			return
@@ -185,6 +187,7 @@ func (f *Follower) run(ctx context.Context) {
 			fails = 0
 		}
 		if err == nil {
+			fails = 0
 			continue
 		}
 		fails++
@@ -198,6 +201,23 @@ func (f *Follower) run(ctx context.Context) {
 				f.o.Log.Warn("the replica could not release data that it does not need", "from", f.state.SourceLabel, "err", err)
 			}
 		}
+	}
+}
+
+// refreshSource calls a Refresher, and stores what it has learned.
+func (f *Follower) refreshSource(ctx context.Context, failed bool) {
+	r, ok := f.source.(Refresher)
+	if !ok {
+		return
+	}
+	f.workMu.Lock()
+	defer f.workMu.Unlock()
+	access := r.Refresh(ctx, failed)
+	if access == nil || bytes.Equal(access, f.state.SourceAccess) {
+		return
+	}
+	if err := f.updateState(ctx, func(s *State) { s.SourceAccess = access }); err != nil && ctx.Err() == nil {
+		f.o.Log.Warn("cannot record the addresses of the source; retrying", "from", f.state.SourceLabel, "err", err)
 	}
 }
 
@@ -251,6 +271,7 @@ func (f *Follower) syncAndWait(ctx context.Context) error {
 		if poll.ChangeToken != token {
 			break
 		}
+		f.refreshSource(ctx, false)
 	}
 	return clock.Sleep(ctx, f.o.Clock, debounceDelay)
 }
@@ -275,6 +296,7 @@ const finalSyncAttempts = 5
 
 func (f *Follower) syncWithRetry(ctx context.Context) error {
 	for try := 1; ; try++ {
+		f.refreshSource(ctx, true) // the source is read-only meanwhile, so do not wait for a dead node
 		err := f.Sync(ctx)
 		if err == nil || try == finalSyncAttempts || ctx.Err() != nil || IsRefusal(err) {
 			return err

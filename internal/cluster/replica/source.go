@@ -77,3 +77,10 @@ type Amount struct {
 // PollResult is the result of Source.AwaitChange. ChangeToken stands for the volume's current state, and UnchangedMillis
 // counts from when the call arrived.
 type PollResult = api.ReplicationQuiet
+
+// Refresher is a Source with several addresses, which can change.
+type Refresher interface {
+	// Refresh is called between the other calls; failed says that the last one has. It returns the current
+	// State.SourceAccess, or nil to keep the stored one.
+	Refresh(ctx context.Context, failed bool) (access []byte)
+}

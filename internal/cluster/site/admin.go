@@ -98,6 +98,10 @@ func (r *Replicas) follow(ctx context.Context, req *api.ReplicaCreate) (out api.
 	if d.StoreID == r.o.StoreID {
 		return out, false, fsapi.Errorf(fsapi.Invalid, "%s is this server: a replica belongs on another one. 'strake clone' copies within a volume", req.Server)
 	}
+	if a.Group == nil {
+		src.learnVoters(asking)
+		a.Voters = src.access.Voters
+	}
 	v, made, err := r.volumeFor(ctx, req, &d)
 	if err != nil {
 		return out, made, err
@@ -111,6 +115,7 @@ func (r *Replicas) follow(ctx context.Context, req *api.ReplicaCreate) (out api.
 	if f != nil && req.MaxLagSeconds == 0 {
 		a.MaxLag = r.show(v, f).MaxLagSeconds
 	}
+	src.access, src.id = a, d.SourceID
 	if s.SourceAccess, err = json.Marshal(a); err != nil {
 		return out, made, fsapi.Wrap(fsapi.Other, err, "encode a replica")
 	}
@@ -288,7 +293,7 @@ func (r *Replicas) probe(ctx context.Context, src *source) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	for try := 1; ; try++ {
-		_, err := src.Describe(ctx)
+		err := src.findServing(ctx)
 		if err == nil || replica.IsRefusal(err) || try == probeTries {
 			return err
 		}

@@ -267,6 +267,9 @@ func (r *Replicas) releaseSource(ctx context.Context, v *volumes.Volume, s *repl
 	if err == nil {
 		asking, cancel := context.WithTimeout(ctx, probeTimeout)
 		defer cancel()
+		if len(src.addresses()) > 1 {
+			_ = src.findServing(asking) // Forget reports the failure
+		}
 		err = src.Forget(asking, s.Name)
 	}
 	if err != nil && !errors.Is(err, fsapi.NotExist) {
@@ -278,6 +281,8 @@ func (r *Replicas) releaseSource(ctx context.Context, v *volumes.Volume, s *repl
 // sourceAccess says how a replica reaches its source. It is stored in replica.State.SourceAccess.
 type sourceAccess struct {
 	Server string `json:"server"`
+	// Voters has the URLs that a source in a cluster has reported, by node name.
+	Voters map[string]string `json:"voters,omitempty"`
 	// Group is set for a source in the same cluster, which needs no server and no token.
 	Group  *uint32 `json:"group,omitempty"`
 	Volume string  `json:"volume"`
@@ -321,7 +326,9 @@ func (r *Replicas) dialSource(s *replica.State) (*source, error) {
 	if err != nil {
 		return nil, fsapi.Errorf(fsapi.Corrupt, "the token for %s does not open: make the volume follow again", a.Server)
 	}
-	return a.dial(string(token)), nil
+	src := a.dial(string(token))
+	src.id = s.SourceID
+	return src, nil
 }
 
 // groupSource reaches a source in another group of this cluster, through this node's part in that group.
@@ -334,9 +341,13 @@ func (r *Replicas) groupSource(a *sourceAccess) *source {
 }
 
 func (a *sourceAccess) dial(token string) *source {
-	c := client.Dial(a.Server, token, "")
+	return &source{c: a.client(a.Server, token), volume: a.Volume, access: *a, token: token}
+}
+
+func (a *sourceAccess) client(address, token string) *client.Client {
+	c := client.Dial(address, token, "")
 	if a.CA != "" {
 		c.TrustPEM([]byte(a.CA), "the authority's certificate")
 	}
-	return &source{c: c, volume: a.Volume}
+	return c
 }

@@ -25,10 +25,16 @@ import (
 // idleTimeout is how long a source may send nothing. Then the connection is closed, and the next one resumes.
 const idleTimeout = time.Minute
 
-// source is a volume of another server, reached by REST.
+// source is a volume of another server, reached by REST. The methods in nodes.go must not run beside any other.
 type source struct {
 	c      *client.Client
 	volume string
+
+	// These are set for a source at another site.
+	access  sourceAccess
+	token   string
+	id      string    // replica.State.SourceID
+	learned time.Time // when the source was last asked for its voters
 }
 
 var _ replica.Source = (*source)(nil)
