@@ -33,6 +33,7 @@ type clusterCmd struct {
 	Uncordon clusterUncordonCmd `cmd:"" help:"Use a node again after cordon or drain."`
 	Find     clusterFindCmd     `cmd:"" help:"On any node, after addresses have changed: tell the nodes where they run now, if they do not find each other. Exits with 1 if no node answers at an address."`
 	Recover  clusterRecoverCmd  `cmd:"" help:"On a voter, after a majority of the voters is lost permanently: show its state, or continue with it alone."`
+	Adopt    clusterAdoptCmd    `cmd:"" help:"On a node, when status reports two histories of the metadata: follow the other one. A voter keeps its own metadata in before/."`
 	Group    clusterGroupCmd    `cmd:"" help:"Manage metadata groups, which are sets of volumes with a leader of their own."`
 	Leave    clusterLeaveCmd    `cmd:"" help:"On a node: move the data on its drives to other nodes, then leave the cluster."`
 	Remove   clusterRemoveCmd   `cmd:"" help:"Remove a node that is dead or no longer trusted."`
@@ -125,6 +126,23 @@ func (c *clusterFindCmd) Run(g *globals) error {
 		return fsapi.Errorf(fsapi.NoDevice, "not every address has a node: 'strake cluster status' shows whether the others are enough")
 	}
 	return err
+}
+
+type clusterAdoptCmd struct {
+	inGroup
+	History string `arg:"" help:"The history to follow, as 'strake status' names it."`
+	Anyway  bool   `help:"Also on a voter whose group has a majority. The changes that the other history lacks are given up."`
+}
+
+func (c *clusterAdoptCmd) Run(g *globals) error {
+	if g.Server != "" { // the request could be forwarded to another node
+		return fsapi.Errorf(fsapi.Invalid, "this command changes one node: run it on that node, without --server")
+	}
+	v, err := client.Invoke(g.ctx, g.client(), apiv1.AdoptHistory, api.ClusterAdopt{History: c.History, Force: c.Anyway})
+	if err != nil {
+		return err
+	}
+	return g.out.done(v, "%s", v.Note)
 }
 
 func printCluster(w io.Writer, v *api.Cluster) {

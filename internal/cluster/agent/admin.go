@@ -31,6 +31,7 @@ func (l *Agent) endpoints() []rest.Endpoint {
 		rest.JSON(apiv1.ShowCluster, rest.RoleRead, l.storeNodes).WithSummary("The nodes of the cluster, as the leader sees them."),
 		rest.JSON(apiv1.ClusterStatus, rest.RoleRead, l.storeStatus).WithSummary(status),
 		rest.JSON(apiv1.FindNodes, rest.RoleAdmin, l.search.finder.Find),
+		rest.JSON(apiv1.AdoptHistory, rest.RoleAdmin, l.adoptHistory),
 		rest.JSON(apiv1.LeaveCluster, rest.RoleAdmin, l.leave).WithSummary("Leave the cluster, when the drives are empty."),
 		rest.JSON(apiv1.ShowConfig, rest.RoleAdmin, l.Settings.Show).WithSummary("The effective configuration of this node."),
 		rest.JSON(apiv1.CheckCluster, rest.RoleAdmin, l.storeCheck).WithSummary("What the next failure would cost, as the leader says."),
@@ -88,7 +89,7 @@ func (l *Agent) heartbeatTime() time.Time { return l.search.finder.LastHeartbeat
 
 // problems returns the problems of this node, not those of the store.
 func (l *Agent) problems() []string {
-	out := []string{}
+	out := append([]string{}, l.history.Problems()...)
 	if l.replica != nil {
 		if text := l.replica.ownProblem(); text != "" {
 			out = append(out, text)

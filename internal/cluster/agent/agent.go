@@ -22,7 +22,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/follower"
 	"github.com/strakefs/strake/internal/cluster/forward"
-	"github.com/strakefs/strake/internal/cluster/locate"
+	"github.com/strakefs/strake/internal/cluster/history"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/cluster/voter"
@@ -55,6 +55,7 @@ type Agent struct {
 	driveServer *remote.Server
 	dirs        *driveDirs
 	replica     *replica // nil: the node is neither voter nor learner
+	history     *history.Tracker
 	roster      roster
 	copies      leaderCopies
 	ready       readiness
@@ -141,6 +142,8 @@ func New(cfg config.Config, log *slog.Logger, p *Part) (*Agent, error) {
 	if state != nil {
 		l.replica = newReplica(&l.Node, m, state, p.transport(cfg.Group, m, state, l.search.finder), l.restart)
 	}
+	l.history = l.openHistory()
+	m.SetClaim(l.history.Claim)
 	l.direct = newDirectIO(l)
 	l.Reads = follower.NewReads(l.direct, p.Host.reads, l.Log)
 	l.proxy = forward.NewProxy(forward.ProxyOptions{
@@ -192,7 +195,11 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 		MaxInFlightBytes: int(l.Config.NodeBuffer(member.DefaultMaxInFlightBytes, 16<<20)),
 		Services: []member.Service{{
 			Name: peer.DriveService, AllowedCallers: member.LeaderOnly,
-			Open: func(member.Caller) (rpc.Handler, error) { return &leaderCalls{l.driveServer.Handler(), l}, nil },
+			Open: func(from member.Caller) (rpc.Handler, error) {
+				c := &leaderCalls{Handler: l.driveServer.Handler(), l: l, from: from}
+				c.claim.Store(from.Claim)
+				return c, nil
+			},
 		}, l.direct.service(), l.search.finder.Service()},
 	}
 	o.AcceptForwarded, o.AllowedForwarders = l.proxy.Receive, member.Anybody
@@ -202,7 +209,7 @@ func (l *Agent) Run(ctx context.Context, again <-chan struct{}, out io.Writer, l
 		o.Admit, o.Services = l.replica.state.Admit, append(o.Services, l.replica.links.Service())
 	}
 	l.OnClose(l.direct.close)
-	o.Services = append(o.Services, l.tasks.service(), l.part.Census(l.Config.Group, func() locate.Holding { return holdingOf(l) }))
+	o.Services = append(o.Services, l.tasks.service(), l.part.Census(l.Config.Group, l.holding))
 	defer l.Config.Share.Follow(func() { l.direct.staged.Resize(l.Config.MemorySizes().Dirty) })()
 	if err := l.openSocket(); err != nil {
 		return err
@@ -295,7 +302,7 @@ type Lead func(ctx context.Context, p *Part) (closed bool, err error)
 func (l *Agent) serveTerm(ctx context.Context, t *Term, lead Lead) error {
 	t.Gates, t.server = l.proxy.Lead(t.Engine.Done()), l.server
 	t.Settings, t.finder = l.Settings.Node, l.search.finder
-	closed, err := lead(ctx, &Part{Host: l.part.Host, Member: l.part.Member, Term: t})
+	closed, err := lead(ctx, &Part{Host: l.part.Host, Member: l.part.Member, Term: t, history: l.history})
 	l.proxy.StepDown()
 	if !closed {
 		l.abandoned.Store(true)
@@ -331,6 +338,8 @@ func (l *Agent) announce(out io.Writer, listen string) error {
 type leaderCalls struct {
 	rpc.Handler // of drives
 	l           *Agent
+	from        member.Caller
+	claim       atomic.Pointer[member.Claim] // the caller's latest; nil: it has stated none
 }
 
 var _ io.Closer = (*leaderCalls)(nil)
@@ -340,12 +349,18 @@ func (c *leaderCalls) Close() error { return c.Handler.(io.Closer).Close() }
 
 // Call implements rpc.Handler.
 func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Reply, error) {
+	if q.Op != peer.OpHeartbeat {
+		if err := c.admit(ctx, q); err != nil {
+			return rpc.Reply{}, err
+		}
+	}
 	switch q.Op {
 	case peer.OpHeartbeat:
 		g, err := peer.DecodeRequest[peer.Heartbeat](q)
-		if err == nil {
-			err = admitEra(c.l, &g)
+		if err != nil {
+			return rpc.Reply{}, err
 		}
+		report, err := c.admitHeartbeat(ctx, &g)
 		if err != nil {
 			return rpc.Reply{}, err
 		}
@@ -353,7 +368,7 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Reply, error) 
 		conf := &c.l.Config.Cluster
 		status := peer.NodeStatus{
 			Version: api.Version(), Site: conf.Site, Rack: conf.Rack, Now: c.l.Clock.Now().UnixMilli(),
-			Level: member.NewestLevel, Started: c.l.started.UnixMilli(),
+			Level: member.NewestLevel, Started: c.l.started.UnixMilli(), History: report,
 		}
 		if status.Features = peer.AllFeatures; c.l.Config.Group == 0 {
 			m, _ := c.l.part.Host.Map()
@@ -465,7 +480,7 @@ func (l *Agent) sendRegistration(ctx context.Context) error {
 		}
 	})
 	if l.replica != nil && l.replica.isLearner() && !l.replica.state.Ended() {
-		l.replica.retire("this learner was removed from its cluster", false)
+		l.replica.retire("this learner was removed from its cluster")
 	}
 	return err
 }

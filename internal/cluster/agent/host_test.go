@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive/dir"
+	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
@@ -101,4 +103,25 @@ func TestNewGroupWithHungDrive(t *testing.T) {
 			t.Errorf("%q may hold a drive, want only the one that hangs", got)
 		}
 	})
+}
+
+// TestGroupDropKeepsOtherStore: a disk of another store that was configured later keeps its directory of the group.
+func TestGroupDropKeepsOtherStore(t *testing.T) {
+	c := config.Default()
+	c.Data.Dir = t.TempDir()
+	h, disk := NewHost(c, slog.New(slog.DiscardHandler), nil), t.TempDir()
+	h.dirs = &driveDirs{n: &h.node, list: []config.Drive{config.NewDrive("a", disk)}}
+	h.latest.Store(&peer.Map{Drives: new(drives.Catalog)})
+	at := drives.GroupDir(disk, 1)
+	if err := dir.Init(h.node.FS, at, dir.Identity{ID: 7, Created: time.Unix(1e9, 0)}); err != nil {
+		t.Fatal(err)
+	}
+	d, err := dir.Open(dir.Options{FS: h.node.FS, Path: at, Owner: &identity.Owner{Store: identity.StoreID{1}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	d.Close()
+	if err := h.drop(1, partRecord{}); err != nil || !osfs.MayExist(h.node.FS, at) {
+		t.Errorf("the other store's directory is gone: %v", err)
+	}
 }

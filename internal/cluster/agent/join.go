@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/forward"
+	"github.com/strakefs/strake/internal/cluster/history"
 	"github.com/strakefs/strake/internal/cluster/locate"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/clock"
@@ -76,6 +77,9 @@ func Join(ctx context.Context, cfg config.Config, invite string) (out Joined, er
 	})
 	if err == nil && (was == nil || was.NodeID != m.NodeID) {
 		err = setGroupsAside(&n)
+	}
+	if err == nil { // the node follows the leader that has invited it
+		err = fsapi.Wrap(fsapi.IO, n.FS.RemoveAll(history.File(n.Dir)), "forget the former history of this machine")
 	}
 	if err != nil {
 		return out, err

@@ -5,10 +5,14 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"path/filepath"
 	"slices"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/checkpoint"
+	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/cluster/history"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/backoff"
@@ -30,7 +34,8 @@ type Part struct {
 	// Term is set while the part leads a group with voters.
 	Term *Term
 
-	founds bool // this part must create the group's store
+	founds  bool             // this part must create the group's store
+	history *history.Tracker // of the agent, with Term
 }
 
 // Part returns the node's part in a group. A further group uses the node's certificate as soon as there is a map.
@@ -145,8 +150,8 @@ func (h *Host) drop(number uint32, rec partRecord) error {
 	var errs []error
 	for _, d := range h.dirs.list {
 		groupDir := drives.GroupDir(d.Path, number)
-		if slices.Contains(rec.Found, groupDir) {
-			h.node.Log.Warn("a drive stays where a group was, as it is older than this node's part in that: remove it if nobody needs it",
+		if slices.Contains(rec.Found, groupDir) || h.holdsOtherStore(number, d.Path) {
+			h.node.Log.Warn("a drive stays where a group was, as it may belong to another store: remove it if nobody needs it",
 				"group", number, "path", groupDir)
 			continue
 		}
@@ -164,4 +169,23 @@ func (h *Host) drop(number uint32, rec partRecord) error {
 	defer h.mu.Unlock()
 	delete(h.parts, number)
 	return nil
+}
+
+// holdsOtherStore reports whether a group's directory on the drive at path may have data of another store, as on a disk
+// that was configured after the part began (D32).
+func (h *Host) holdsOtherStore(number uint32, path string) bool {
+	fsys, groupDir := h.node.FS, drives.GroupDir(path, number)
+	if osfs.MayExist(fsys, filepath.Join(groupDir, checkpoint.FormerPrefix)) { // the metadata of a store that it was taken over from
+		return true
+	}
+	if _, err := dir.ReadOwner(fsys, groupDir); errors.Is(err, fsapi.NotExist) {
+		return false // no store has it
+	}
+	// A node without keys does not know the id of its store, but the map lists the disks that the cluster has accepted.
+	disk, err := dir.ReadIdentity(fsys, path)
+	m, _ := h.Map()
+	if m == nil || m.Drives == nil {
+		return false
+	}
+	return err != nil || !slices.ContainsFunc(m.Drives.Drives, func(d drives.Spec) bool { return d.ID == disk.ID })
 }

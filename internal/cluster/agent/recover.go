@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/rollback"
 	"github.com/strakefs/strake/internal/cluster/group"
+	"github.com/strakefs/strake/internal/cluster/history"
 	"github.com/strakefs/strake/internal/cluster/locate"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
@@ -170,7 +171,7 @@ func (s *Survivors) Best(number uint32, index uint64) (name string) {
 }
 
 // Recover describes this stopped node's log of the group cfg.Group. With alone, it also makes the node the only
-// voter in a new era, unless the result is Healthy or Refused. It returns fsapi.Busy if the node's server is
+// voter in a new history, unless the result is Healthy or Refused. It returns fsapi.Busy if the node's server is
 // running.
 func (s *Survivors) Recover(cfg config.Config, alone bool) (out Remains, err error) {
 	out = Remains{Node: s.self, Group: cfg.Group, Quorum: s.Quorum(cfg.Group)}
@@ -212,7 +213,11 @@ func (s *Survivors) Recover(cfg config.Config, alone bool) (out Remains, err err
 	case s.Best(cfg.Group, r.Index) != "":
 		out.Refused = "node " + s.self + " lacks changes that another voter has"
 	case alone:
-		if err = l.replica.state.Alone(l.member.NodeID, locate.NewEra(s.census.Term(cfg.Group), l.Clock.Now())); err == nil {
+		next := history.Begin(history.NewID(), cfg.Group, l.replica.state.Term(), s.census)
+		next.Founder, next.Origin = l.member.NodeID, l.replica.state.Member(l.member.NodeID).Address
+		next.Consulted = s.census.Nodes()
+		next.Isolated = len(next.Consulted) == 0 // this machine may be a clone of the voter
+		if err = l.replica.state.Alone(l.member.NodeID, next); err == nil {
 			err = raft.Recover(l.replica.options())
 		}
 		out.Alone = err == nil
@@ -231,9 +236,14 @@ func lastBatch(e kv.Engine) (checkpoint.Position, error) {
 }
 
 // recordForkPoint records where the log ended when this node became the only voter. The lost voters may have
-// backed up later batches to drives, and the record makes the store preserve those drives.
+// backed up later batches to drives, and the record makes the store preserve those drives. Later content on any
+// other drive goes to lost+found.
 func recordForkPoint(ctx context.Context, m *meta.Store, end checkpoint.Position, now time.Time) (err error) {
 	if end.Epoch, err = backup.RecordedEpoch(ctx, m); err != nil {
+		return err
+	}
+	// Hold: the lost voters may return with their logs, which still need the segments that this one deletes.
+	if err := m.RecordRewind(ctx, meta.Rewind{Hold: true}); err != nil {
 		return err
 	}
 	return drives.RecordRecovery(ctx, m, rollback.Recovery{Head: end, Time: now.UTC()})

@@ -22,7 +22,7 @@ import (
 // which is safe because its administrator can read all files anyway.
 var ownPaths = []string{
 	apiv1.Status.Path, apiv1.ClusterStatus.Path, apiv1.ShowCluster.Pattern(), apiv1.CheckCluster.Path,
-	apiv1.FindNodes.Path, apiv1.LeaveCluster.Path, apiv1.ShowConfig.Pattern(),
+	apiv1.FindNodes.Path, apiv1.AdoptHistory.Path, apiv1.LeaveCluster.Path, apiv1.ShowConfig.Pattern(),
 	apiv1.Metrics.Path, apiv1.Healthz.Path, apiv1.Readyz.Path, "/debug/", apiv1.Session.Path, apiv1.Session.Path + "/",
 }
 

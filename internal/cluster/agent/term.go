@@ -55,13 +55,8 @@ func (t *Term) RaftNode() *raft.Node { return t.raft }
 // Alone reports whether 'strake cluster recover' has made this node the only voter.
 func (t *Term) Alone() bool { return t.v.state.IsAlone() }
 
-// Floor is the fencing term that 'strake cluster recover' has chosen; 0 unless Alone.
-func (t *Term) Floor() uint64 {
-	if !t.Alone() {
-		return 0
-	}
-	return t.v.state.Term()
-}
+// Recovery is the history that 'strake cluster recover' has begun. It is valid while Alone.
+func (t *Term) Recovery() member.Lineage { return t.v.state.Recovery() }
 
 // Moved returns the new address at which a voter was found before the election; "": it has not moved.
 func (t *Term) Moved(n member.NodeID) string { return t.finder.Address(&member.Member{NodeID: n}) }

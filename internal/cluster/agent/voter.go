@@ -136,10 +136,6 @@ func (v *replica) generation() uint64 {
 
 // onHeartbeat records the cluster's members, and retires this replica if the node is no longer a voter.
 func (v *replica) onHeartbeat(g *peer.Heartbeat) {
-	if len(g.Members) == 0 && g.Term > v.state.Term() && !v.state.Ended() {
-		v.retire("the leader is now the only voter, as after a rebuild: this node's metadata is put aside", true)
-		return
-	}
 	if g.Term >= v.state.Term() && len(g.Clock) == 2 {
 		v.clock.Compare(leader.Span{From: time.UnixMilli(g.Clock[0]), To: time.UnixMilli(g.Clock[1])})
 	}
@@ -153,16 +149,16 @@ func (v *replica) onHeartbeat(g *peer.Heartbeat) {
 	switch m := v.state.Member(v.member.NodeID); {
 	case m.NodeID == 0 || v.state.Ended():
 	case !m.Voter && !m.Learner:
-		v.retire("this node is no longer a voter or learner", false)
+		v.retire("this node is no longer a voter or learner")
 	case m.Incarnation > v.state.Incarnation():
 		v.reincarnate(m.Incarnation)
 	}
 }
 
-// retire durably marks the replica for removal and restarts the server. See voter.State.End for aside.
-func (v *replica) retire(why string, aside bool) {
+// retire durably marks the replica for removal and restarts the server. The group has all that is in its log.
+func (v *replica) retire(why string) {
 	v.node.Log.Info(why)
-	if err := v.state.End(aside); err != nil {
+	if err := v.state.End(false); err != nil {
 		v.node.Log.Error("cannot remove this node's metadata and keys; trying again", "err", err)
 		return
 	}

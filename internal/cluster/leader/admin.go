@@ -116,6 +116,7 @@ func (a *Admin) Endpoints() []rest.Endpoint {
 		rest.JSON(apiv1.SetLearners, rest.RoleAdmin, a.setLearners),
 		rest.JSON(apiv1.MoveLeader, rest.RoleAdmin, a.transferLeadership),
 		rest.JSON(apiv1.FindNodes, rest.RoleAdmin, a.find),
+		rest.JSON(apiv1.AdoptHistory, rest.RoleAdmin, a.adoptHistory),
 		rest.JSON(apiv1.CordonNode, rest.RoleAdmin, a.adminStateCommand(member.Cordoned)),
 		rest.JSON(apiv1.DrainNode, rest.RoleAdmin, a.adminStateCommand(member.Draining)),
 		rest.JSON(apiv1.UncordonNode, rest.RoleAdmin, a.adminStateCommand(member.InService)),

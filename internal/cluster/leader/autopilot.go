@@ -47,7 +47,7 @@ const (
 func (a *Admin) RunAutopilot(ctx context.Context) error {
 	var watching sync.WaitGroup
 	defer watching.Wait()
-	watching.Go(func() { watchEra(ctx, a.ns) })
+	watching.Go(func() { a.ns.watchHistories(ctx) })
 	if a.ns.o.Member != nil {
 		runFollow(ctx, a)
 		return nil

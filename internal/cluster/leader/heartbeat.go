@@ -93,7 +93,7 @@ func goUnlessBusy(all *sync.WaitGroup, busy *sync.Mutex, fn func()) {
 func newHeartbeat(ns *Nodes) peer.Heartbeat {
 	return peer.Heartbeat{
 		Leader: ns.leaderAddresses(), Members: ns.heartbeatMembers(), Term: ns.term.Load(), Level: ns.Table.Level(),
-		Clock: ns.heartbeatClock(),
+		Clock: ns.heartbeatClock(), Claim: ns.Table.Claim(), Starting: ns.starting.Load(), Revoked: ns.Table.Revocations(),
 	}
 }
 
@@ -159,7 +159,7 @@ func (ns *Nodes) sendHeartbeat(ctx context.Context, p *Peer, timeout time.Durati
 	case changed:
 		ns.n.Log.Info("node is reachable", "node", m.Name, "address", m.Address, "version", status.Version)
 	}
-	if missed {
+	if missed && !beat.Claim.Contested() { // clients of the living cluster must not find a copy
 		ns.beacon.Announce(m.Address)
 	}
 	if lost {
@@ -188,6 +188,9 @@ func (ns *Nodes) reconcile(ctx context.Context, p *Peer) {
 	p.changed = false
 	p.mu.Unlock()
 	if err == nil {
+		if err := ns.noteReport(ctx, &status.History); err != nil && ctx.Err() == nil {
+			ns.n.Log.Warn("cannot record what a node knows of the cluster's history; retrying", "node", m.Name, "err", err)
+		}
 		ns.settings.update(ctx, p, &m, status.Settings)
 	}
 	if changed {

@@ -21,6 +21,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/space"
 	"github.com/strakefs/strake/internal/cluster/forward"
+	"github.com/strakefs/strake/internal/cluster/history"
 	"github.com/strakefs/strake/internal/cluster/locate"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
@@ -47,8 +48,8 @@ type Term interface {
 	RaftNode() *raft.Node
 	// Alone reports whether all other voters were declared lost for good, and none has been heard of since.
 	Alone() bool
-	// Floor returns a value that this leader's fencing term must exceed.
-	Floor() uint64
+	// Recovery is the history that begins with a term that is Alone.
+	Recovery() member.Lineage
 	// Moved is the new address at which a voter was found before the election; "": it has not moved.
 	Moved(member.NodeID) string
 	// NodeClock is this node's guarded clock.
@@ -64,10 +65,10 @@ type Term interface {
 type Part interface {
 	// Census returns the service that reports this node's state in all groups.
 	Census(group uint32, own func() locate.Holding) member.Service
-	// MayRetire is false for a tool, and for group 0 without voters, whose node could not go on as a follower.
-	MayRetire() bool
-	// Retire has the node put the metadata aside, and returns the error that ends the term.
-	Retire(*datadir.Node) error
+	// History returns the tracker of the history that this node follows in the group.
+	History(*datadir.Node) *history.Tracker
+	// Offline reports whether this process is a tool, and not a server.
+	Offline() bool
 }
 
 // Options configure Nodes.
@@ -116,6 +117,11 @@ type Nodes struct {
 	voterErr  atomic.Pointer[string] // why Raft's voters differ from the member table's; nil: they match
 	formatErr string                 // the failure that RaiseFormat logged last
 
+	history   *history.Tracker
+	others    atomic.Pointer[[]peer.OtherHistory] // the nodes of other histories in the last survey; nil: none
+	starting  atomic.Bool                         // see peer.Heartbeat.Starting
+	beginning sync.Mutex                          // held during BeginTerm
+
 	adopter  adopter
 	beacon   *locate.Beacon
 	Serving  Serving
@@ -130,8 +136,9 @@ type Nodes struct {
 // Peer is the leader's connection to a node, and the result of its last heartbeat. With voters, the leader's
 // own node is a peer too. Safe for concurrent use.
 type Peer struct {
-	Number member.NodeID
-	Link   *member.Link
+	Number  member.NodeID
+	Link    *member.Link
+	revoked bool // as member.Member.Revoked when Link was made
 
 	restarted atomic.Pointer[time.Time] // when it was told to restart as a voter; nil: never
 
@@ -164,7 +171,8 @@ type Peer struct {
 func Open(ctx context.Context, o Options) (_ *Nodes, err error) {
 	n := o.Node
 	ns := &Nodes{n: n, o: o, wake: make(chan struct{}, 1), peers: map[member.NodeID]*Peer{}}
-	ns.beacon = newBeacon(n)
+	ns.beacon, ns.history = newBeacon(n), o.Part.History(n)
+	ns.starting.Store(true)
 	ns.adopter = adopter{ns: ns, refused: map[fsapi.DriveID]refusedOffer{}}
 	ns.Auto, ns.replacer = newAutopilot(ns), replacer{ns}
 	if ns.Table, err = member.OpenTable(ctx, o.Meta, n.Keys.StoreKey(), n.Clock); err != nil {
@@ -188,14 +196,17 @@ func Open(ctx context.Context, o Options) (_ *Nodes, err error) {
 			err = recordMoves(ctx, ns)
 		}
 		if err == nil && o.Term.Alone() {
-			// A learner may have entries that this node lacks.
-			err = cmp.Or(ns.Table.SetVoters(ctx, []member.NodeID{o.Term.Number()}), ns.Table.SetLearners(ctx, nil))
+			err = ns.Table.SetVoters(ctx, []member.NodeID{o.Term.Number()})
+		}
+		if err == nil && o.Term.Alone() {
+			err = ns.Table.SetLearners(ctx, nil) // a learner may have entries that this node lacks
 		}
 		if err != nil {
 			return nil, err
 		}
 	}
-	if self, ok := ns.Table.Leader(); ok && o.Member == nil { // the machine or its configuration may have changed
+	self, inCluster := ns.Table.Leader()
+	if inCluster && o.Member == nil { // the machine or its configuration may have changed
 		c := &n.Config.Cluster
 		if !slices.Contains(ns.addresses(), self.Address) && len(ns.Table.Members()) > 1 {
 			ns.beacon.Announce(self.Address) // for mounts
@@ -207,14 +218,14 @@ func Open(ctx context.Context, o Options) (_ *Nodes, err error) {
 			return nil, err
 		}
 	}
-	if err := beginFirstTerm(ctx, ns); err != nil {
+	if err := ns.beginFirstTerm(ctx, self); err != nil {
 		return nil, err
 	}
 	if ns.settings, err = openSettings(ctx, ns); err != nil {
 		return nil, err
 	}
 	fenced := make(chan error, 1) // run in parallel with the heartbeats, which wait for the same dead nodes
-	go func() { fenced <- checkEra(ctx, ns) }()
+	go func() { fenced <- ns.yieldToRecovery(ctx) }()
 	if o.Term != nil {
 		o.Term.SetSuccessor(ns.successor)
 		ns.sendFirstHeartbeats(ctx)
@@ -224,6 +235,7 @@ func Open(ctx context.Context, o Options) (_ *Nodes, err error) {
 	if err := cmp.Or(<-fenced, err); err != nil {
 		return nil, err
 	}
+	ns.starting.Store(false)
 	return ns, nil
 }
 
@@ -250,6 +262,8 @@ func (ns *Nodes) disconnect(n member.NodeID) {
 
 // BeginTerm implements drives.Nodes. It begins a fencing term that is higher than both the last term and above.
 func (ns *Nodes) BeginTerm(ctx context.Context, above fsapi.Fence) error {
+	ns.beginning.Lock()
+	defer ns.beginning.Unlock()
 	was := ns.Table.Term()
 	term, err := ns.Table.RaiseTerm(ctx, uint64(above))
 	if err != nil || term == 0 {
@@ -281,7 +295,7 @@ func (ns *Nodes) syncPeers() {
 	ns.mu.Lock()
 	defer ns.mu.Unlock()
 	for number, p := range ns.peers {
-		if !slices.ContainsFunc(members, func(m member.Member) bool { return m.NodeID == number }) {
+		if m := member.Find(members, number); m.NodeID == 0 || m.Revoked() != p.revoked {
 			delete(ns.peers, number)
 			go p.Link.Close()
 		}
@@ -291,7 +305,7 @@ func (ns *Nodes) syncPeers() {
 			continue
 		}
 		number := m.NodeID
-		ns.peers[number] = &Peer{Number: number, Link: member.NewLink(member.LinkOptions{
+		ns.peers[number] = &Peer{Number: number, revoked: m.Revoked(), Link: member.NewLink(member.LinkOptions{
 			Identity: ns.Table.Identity(), Service: peer.DriveService, KeyFingerprint: m.KeyFingerprint,
 			Target: func() ([]string, member.NodeID) { return []string{ns.Member(number).Address}, number },
 		})}
@@ -322,6 +336,9 @@ func (ns *Nodes) close() error {
 // membersChanged is called after a node has joined, left or moved. It triggers a heartbeat.
 func (ns *Nodes) membersChanged(member.NodeID) {
 	ns.syncPeers()
+	if ns.o.Term == nil { // a voter learns of removed nodes from its own heartbeats
+		_ = ns.history.Lead(ns.Table) // only a leader that is stopping has left its history
+	}
 	chans.Wake(ns.wake)
 }
 

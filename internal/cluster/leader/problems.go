@@ -27,7 +27,8 @@ func (ns *Nodes) Problems(ctx context.Context) (out []problem.Problem) {
 	if err != nil {
 		return ns.settings.problems()
 	}
-	out = slices.Concat(ns.settings.problems(), ns.voterProblems(), ns.adminStateProblems(), clockProblems(c.Nodes), ns.togetherProblems(ctx), slowProblems(ns))
+	out = slices.Concat(ns.historyProblems(), ns.settings.problems(),
+		ns.voterProblems(), ns.adminStateProblems(), clockProblems(c.Nodes), ns.togetherProblems(ctx), slowProblems(ns))
 	if p, ok := oneCopyFinding(ns); ok && p.Level != problem.Info {
 		out = append(out, p)
 	}

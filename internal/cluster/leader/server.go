@@ -70,7 +70,7 @@ func (d *Server) options() member.ServerOptions {
 			locateService(d.ns),
 			d.ns.o.Part.Census(d.ns.n.Config.Group, func() locate.Holding { // without voters; otherwise the agent answers
 				self, _ := t.Leader()
-				return locate.Holding{Term: t.Term(), Voters: []string{self.Name}}
+				return locate.Holding{Term: t.Term(), Voters: []string{self.Name}, Lineage: new(t.Lineage()), Led: true}
 			}),
 			t.JoinService(d.ns.replacer.joined, d.ns.replacer.running),
 			member.Stateless(peer.MemberService, member.MembersOnly, d.answer),
@@ -164,6 +164,12 @@ func (d *Server) Create(ctx context.Context) error {
 
 // answer answers a call of peer.MemberService.
 func (d *Server) answer(ctx context.Context, from member.Caller, c *rpc.Call) (rpc.Reply, error) {
+	// A node that has moved registers even so: it decides on the history when the heartbeats reach it.
+	if from.Claim != nil && c.Op != peer.OpRegister {
+		if err := d.ns.Table.Identity().CheckHistory(&from.Claim.History); err != nil {
+			return rpc.Reply{}, err
+		}
+	}
 	switch c.Op {
 	case peer.OpRegister:
 		return peer.Acknowledge(c, func(q *peer.Registration) error { return d.ns.register(ctx, from, *q) })

@@ -1,7 +1,6 @@
 package leader
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -203,7 +202,10 @@ func (a *Admin) convertToRaft(ctx context.Context, self member.NodeID, want []me
 	}
 	// Voters from before a rebuild must not mistake the new Raft log for theirs.
 	past := member.Voters(a.ns.Table.Members())
-	if err := cmp.Or(a.ns.Table.SetVoters(ctx, want), a.ns.Table.SetLearners(ctx, nil)); err != nil { // learners, too, are from before a rebuild
+	if err := a.ns.Table.SetVoters(ctx, want); err != nil {
+		return err
+	}
+	if err := a.ns.Table.SetLearners(ctx, nil); err != nil { // learners, too, are from before a rebuild
 		return err
 	}
 	for _, m := range past {

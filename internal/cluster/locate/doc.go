@@ -33,7 +33,7 @@
 //	call 1  Greeting, answered with Greeting; for nodes
 //	call 2  answered with the hosts at which the node is reached; needs no certificate
 //
-// The service "census" has one call, answered with Holdings. Recoveries and new leaders use it.
+// The service "census" has one call, answered with Holdings. Recoveries, leaders and package history use it.
 //
 // # Goroutines and locks
 //

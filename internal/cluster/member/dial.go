@@ -192,6 +192,9 @@ func (l *Link) getOrDial(ctx context.Context, c *lazyConn) (*rpc.Client, error) 
 func (l *Link) dial(ctx context.Context) (*rpc.Client, error) {
 	addresses, n := l.o.Target()
 	i := l.o.Identity
+	if l.o.KeyFingerprint == revokedKey {
+		return nil, fsapi.Errorf(fsapi.NoDevice, "it was removed from the cluster after the backup of this metadata, and stays refused")
+	}
 	conf := i.clientTLS(n)
 	if i.group != 0 && n != 0 {
 		m, _ := i.roster(n)
@@ -246,9 +249,15 @@ type dialResult struct {
 }
 
 func (l *Link) dialAddress(ctx context.Context, address string, conf *tls.Config, to chan<- dialResult) {
-	cl, leaf, peer, err := dialService(ctx, address, conf, hello{Service: l.o.Service, Leads: l.o.Identity.leads}, l.o.Identity.clock)
+	claim := l.o.Identity.claim()
+	cl, leaf, peer, err := dialService(ctx, address, conf, hello{Service: l.o.Service, Leads: l.o.Identity.leads, Claim: claim}, l.o.Identity.clock)
 	if err == nil {
-		if err = l.o.Identity.checkServer(ctx, address, peer.Release); err != nil {
+		err = l.o.Identity.checkServer(ctx, address, peer.Release)
+		if err == nil && !peer.ChecksClaims && claim != nil && claim.Contested() { // it would obey this leader unasked
+			err = fsapi.Errorf(fsapi.NoDevice, "the node at %s is left to the cluster from which this metadata was recovered: "+
+				"to use it here, upgrade it", address)
+		}
+		if err != nil {
 			cl.Close()
 		}
 	}

@@ -50,7 +50,8 @@ const maxForwardHeader = 4 << 10
 // forwardRequest is the first line of a forwarded connection.
 type forwardRequest struct {
 	ForwardedClient
-	Release string `json:"release,omitempty"` // as in hello
+	Release string   `json:"release,omitempty"` // as in hello
+	History *History `json:"history,omitempty"` // that the forwarding node follows
 }
 
 // forwardReply accepts or refuses a ForwardedClient.
@@ -63,7 +64,7 @@ type forwardReply struct {
 // Forward opens a connection for a client to a door of node n, or of the leader if n is 0, trying addresses in order.
 // It returns the node's refusal, or fsapi.NoDevice if the node is unreachable or too old.
 func (i *Identity) Forward(ctx context.Context, addresses []string, n NodeID, v ForwardedClient) (net.Conn, error) {
-	text, err := json.Marshal(forwardRequest{v, ownRelease()})
+	text, err := json.Marshal(forwardRequest{v, ownRelease(), i.history()})
 	if err != nil {
 		return nil, err
 	}
@@ -167,6 +168,9 @@ func (sc *serverConn) authorizeForward(state tls.ConnectionState, v *forwardRequ
 	}
 	if opts.AcceptForwarded == nil {
 		return nil, fsapi.Errorf(fsapi.NoDevice, "this node is not the leader")
+	}
+	if err := opts.Identity.CheckHistory(v.History); err != nil {
+		return nil, err
 	}
 	sc.caller.Store(&peer)
 	sc.servedBy.Store(opts)

@@ -157,6 +157,7 @@ func (t *Table) Follow(ctx context.Context, self *Identity, v MapVersion, nodes 
 	next, own := *was, was.Members
 	if was.ID != self.Cluster {
 		next, own = tableRecord{FormatVersion: recordVersion, ID: self.Cluster, Term: was.Term, LastNodeID: was.LastNodeID}, Renumber(own, nodes)
+		next.Lineage = was.Lineage
 		if err := t.sealAuthority(&next, a); err != nil {
 			return err
 		}
@@ -183,9 +184,11 @@ func (t *Table) Follow(ctx context.Context, self *Identity, v MapVersion, nodes 
 		}
 	}
 	t.ca.Store(a)
-	t.identity.Store(&Identity{
+	i := &Identity{
 		Cluster: self.Cluster, NodeID: self.NodeID, root: self.root, clock: self.clock, group: self.group, node: self.node, roster: self.roster, leads: true,
-	})
+	}
+	i.SetClaim(t.Claim)
+	t.identity.Store(i)
 	t.current.Store(&next)
 	return stale
 }
@@ -198,7 +201,7 @@ func (t *Table) CatchUp(ctx context.Context, nodes []Member, last NodeID) error 
 	err := t.updateRecord(ctx, func(r *tableRecord) error {
 		for i, m := range r.Members {
 			if m.NodeID <= last && !m.Leader && Find(nodes, m.NodeID).NodeID == 0 {
-				r.Members[i].KeyFingerprint = "revoked"
+				r.revoke(i)
 			}
 		}
 		for _, m := range nodes { // in the order of their numbers
@@ -210,5 +213,8 @@ func (t *Table) CatchUp(ctx context.Context, nodes []Member, last NodeID) error 
 		r.LastNodeID = max(r.LastNodeID, last)
 		return nil
 	})
-	return cmp.Or(err, t.RaiseLevel(ctx, OneClusterLevel, nil, ownRelease())) // a map exists only if all nodes, even lost ones, support this level
+	if err != nil {
+		return err
+	}
+	return t.RaiseLevel(ctx, OneClusterLevel, nil, ownRelease()) // a map exists only if all nodes, even lost ones, support this level
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	certificates "github.com/strakefs/strake/internal/auth/authority"
@@ -21,6 +22,8 @@ type Identity struct {
 	root  *x509.Certificate
 	clock clock.Clock
 	issue func() (*tls.Certificate, error) // renews the leader's certificate; nil on other nodes
+
+	claimFunc atomic.Pointer[func() *Claim] // see SetClaim
 
 	// In a further metadata group: see Membership.InGroup.
 	group  uint32
@@ -97,6 +100,7 @@ type Caller struct {
 	IsLeader       bool
 	KeyFingerprint string // fingerprint of its key
 	Address        string // its IP address, without a port
+	Claim          *Claim // nil: it stated no history
 }
 
 // authenticate identifies a peer by its certificates. It returns fsapi.Unauthorized if they are not valid in this

@@ -32,10 +32,12 @@ const (
 
 // hello is the handshake message in both directions, as JSON.
 type hello struct {
-	Service string `json:"service"`
-	Now     int64  `json:"now"`               // its clock: milliseconds since the Unix epoch
-	Release string `json:"release,omitempty"` // as api.Version; absent up to 0.17.0
-	Leads   bool   `json:"leads,omitempty"`   // the caller claims to lead the further group that it has dialled
+	Service      string `json:"service"`
+	Now          int64  `json:"now"`                     // its clock: milliseconds since the Unix epoch
+	Release      string `json:"release,omitempty"`       // as api.Version; absent up to 0.17.0
+	Leads        bool   `json:"leads,omitempty"`         // the caller claims to lead the further group that it has dialled
+	Claim        *Claim `json:"claim,omitempty"`         // of the caller; absent up to 0.24.0
+	ChecksClaims bool   `json:"checks_claims,omitempty"` // the server refuses leaders of other histories
 }
 
 // Callers selects which peers may use a service.
@@ -281,6 +283,7 @@ func (sc *serverConn) openService(state tls.ConnectionState, text []byte) (rpc.H
 	if peer.Address, _, _ = net.SplitHostPort(sc.raw.RemoteAddr().String()); err != nil && q.Service != joinService {
 		return nil, nil, err
 	}
+	peer.Claim = q.Claim
 	for _, opts := range []*ServerOptions{&s.o, s.leader.Load()} {
 		if opts == nil {
 			continue
@@ -315,7 +318,7 @@ func (sc *serverConn) openService(state tls.ConnectionState, text []byte) (rpc.H
 		if err != nil {
 			return nil, nil, err
 		}
-		reply, err := json.Marshal(hello{Service: q.Service, Now: s.o.Identity.clock.Now().UnixMilli(), Release: ownRelease()})
+		reply, err := json.Marshal(hello{Service: q.Service, Now: s.o.Identity.clock.Now().UnixMilli(), Release: ownRelease(), ChecksClaims: true})
 		return h, reply, err
 	}
 	return nil, nil, fsapi.Errorf(fsapi.NotSupported, "this node does not offer %q: it is not the leader, or has an older version of strake", q.Service)

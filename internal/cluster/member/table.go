@@ -55,7 +55,8 @@ type tableRecord struct {
 	Removed       []Member       `json:"gone,omitempty"` // newest last; kept to give them a clear error
 	Invites       []inviteRecord `json:"invites,omitempty"`
 	Rules         Rules          `json:"rules,omitzero"`
-	Map           MapVersion     `json:"map,omitzero"` // in a further group: the last cluster map applied
+	Map           MapVersion     `json:"map,omitzero"`      // in a further group: the last cluster map applied
+	Lineage       *Lineage       `json:"lineage,omitempty"` // nil: the era of Term names the history
 }
 
 const recordVersion = 1
@@ -174,6 +175,7 @@ func (t *Table) install(r *tableRecord, a *authority) {
 		}
 		return a.issueTLS(i, key, true)
 	}
+	i.SetClaim(t.Claim)
 	t.ca.Store(a)
 	t.identity.Store(i)
 	t.current.Store(r)
@@ -330,6 +332,9 @@ func (t *Table) RaiseTerm(ctx context.Context, above uint64) (term uint64, err e
 		return 0, nil
 	}
 	err = t.updateRecord(ctx, func(r *tableRecord) error {
+		if EraOf(above) > EraOf(r.Term) {
+			r.Lineage = new(r.lineage()) // the history keeps its name
+		}
 		r.Term = max(r.Term, above) + 1
 		term = r.Term
 		return nil
@@ -377,8 +382,7 @@ func (t *Table) Remove(ctx context.Context, n NodeID) error {
 
 // remove ends the membership of r.Members[i].
 func (r *tableRecord) remove(i int) {
-	r.Removed = append(r.Removed, r.Members[i])
-	r.Removed = r.Removed[max(len(r.Removed)-maxRemoved, 0):]
+	r.noteRemoved(r.Members[i])
 	r.Members = slices.Delete(r.Members, i, i+1)
 }
 

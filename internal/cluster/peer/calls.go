@@ -52,6 +52,25 @@ type Heartbeat struct {
 	Level   member.Level      `json:"level,omitempty"`   // the cluster version
 	Hosts   []member.DoorHost `json:"hosts,omitempty"`   // the nodes to which a node without keys forwards its clients
 	Slow    []fsapi.DriveID   `json:"slow,omitempty"`    // drives that this node should read last
+
+	Claim *member.Claim `json:"claim,omitempty"` // absent up to 0.24.0
+	// Starting is set while a new leader does not serve yet, and may still find that its group was recovered without it.
+	Starting bool                `json:"starting,omitempty"`
+	Revoked  []member.Revocation `json:"revoked,omitempty"`
+}
+
+// HistoryReport is what a node knows from other histories of the metadata than that of its leader.
+type HistoryReport struct {
+	Refused []OtherHistory `json:"refused,omitempty"` // the leaders that keep calling it
+	// MinEra is above the eras of the histories that it has left, whose terms its drives and its cluster map still have.
+	MinEra  member.Era          `json:"min_era,omitempty"`
+	Revoked []member.Revocation `json:"revoked,omitempty"` // those that the heartbeat lacks
+}
+
+// OtherHistory is a machine that has another history of the metadata.
+type OtherHistory struct {
+	member.History
+	Host string `json:"host"`
 }
 
 // NodeStatus is a node's reply to a Heartbeat.
@@ -84,6 +103,7 @@ type NodeStatus struct {
 	Groups   map[uint32]GroupPartState `json:"groups,omitempty"` // by metadata group
 	Map      member.MapVersion         `json:"map,omitzero"`     // the version of its cluster map
 	Settings *SettingsState            `json:"settings,omitempty"`
+	History  HistoryReport             `json:"history,omitzero"`
 
 	read time.Time // the local monotonic time at which the node's clock read Now
 }

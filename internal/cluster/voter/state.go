@@ -24,7 +24,8 @@ type stateRecord struct {
 	Renewed     bool            `json:"anew,omitempty"`  // the replica on disk belongs to an earlier incarnation
 	Term        uint64          `json:"term,omitempty"`  // the term of the leader that sent Members
 	Members     []member.Member `json:"members"`
-	Level       member.Level    `json:"level,omitempty"` // the cluster version
+	Level       member.Level    `json:"level,omitempty"`    // the cluster version
+	Recovery    *member.Lineage `json:"recovery,omitempty"` // with Alone: the history that it begins
 }
 
 const stateFormat = 1
@@ -125,7 +126,7 @@ func (s *State) RecordMembers(term uint64, level member.Level, members []member.
 		if len(members) > 0 && newer {
 			r.Term, r.Members = term, members
 			r.Level = max(level, r.Level)
-			r.Alone = false
+			r.Alone, r.Recovery = false, nil
 		}
 	})
 }
@@ -143,18 +144,27 @@ func (s *State) Term() uint64 { return s.rec.Load().Term }
 // End retires the replica, which is removed at the next start. Set aside if it may contain changes that no other
 // node has: it is then moved aside instead of deleted.
 func (s *State) End(aside bool) error {
-	return s.change(func(r *stateRecord) { r.Ended, r.Aside = true, aside })
+	return s.change(func(r *stateRecord) { r.Ended, r.Aside = true, r.Aside || aside })
 }
 
 // Alone records a forced recovery after all other voters were permanently lost. It makes self the only voter, and
-// from then on heartbeats from terms below term are ignored.
-func (s *State) Alone(self member.NodeID, term uint64) error {
+// from then on heartbeats from eras before that of l are ignored.
+func (s *State) Alone(self member.NodeID, l member.Lineage) error {
 	return s.change(func(r *stateRecord) {
-		r.Alone, r.Term, r.Members = true, term, slices.Clone(r.Members)
+		r.Alone, r.Recovery, r.Term, r.Members = true, &l, l.Era.FirstTerm(), slices.Clone(r.Members)
 		for i := range r.Members {
 			r.Members[i].Voter = r.Members[i].NodeID == self
 		}
 	})
+}
+
+// Recovery returns the history that Alone has begun. It is valid while IsAlone.
+func (s *State) Recovery() member.Lineage {
+	r := s.rec.Load()
+	if r.Recovery == nil { // a release up to 0.24.0 has run the command
+		return member.Lineage{History: member.History{Era: member.EraOf(r.Term)}}
+	}
+	return *r.Recovery
 }
 
 // IsAlone reports whether Alone was called and no heartbeat has updated the members since.

@@ -25,6 +25,12 @@ type Cluster struct {
 	Outage *ClusterFinding `json:"outage,omitempty"`
 }
 
+// ClusterAdopt makes the node that receives it follow another history of the metadata.
+type ClusterAdopt struct {
+	History string `json:"history"`          // as status names it
+	Force   bool   `json:"anyway,omitempty"` // also on a voter whose group has a majority
+}
+
 // ClusterFind names addresses at which nodes run now: HOST or HOST:PORT.
 type ClusterFind struct {
 	Addresses []string `json:"addresses"`

@@ -15,6 +15,8 @@ var (
 		"Make an invite, with which one machine can join; it is shown once.")}
 	FindNodes = JSON[api.ClusterFind, api.ClusterFound]{post("/v1/cluster/find",
 		"Tell the nodes at which addresses they run now, after these have changed. It needs no leader.")}
+	AdoptHistory = JSON[api.ClusterAdopt, api.ClusterChanged]{post("/v1/cluster/adopt",
+		"Make this node follow another history of the metadata, after a recovery has left two. It needs no leader.")}
 	AutomateCluster = JSON[api.ClusterAuto, api.ClusterAutomatic]{post("/v1/cluster/auto",
 		"Have Strake choose the voters, and give volumes without an explicit policy two copies. Storage nodes get the keys.")}
 	SetOneCopy = JSON[api.ClusterOneCopy, api.ClusterChanged]{post("/v1/cluster/one-copy",

@@ -23,6 +23,7 @@ import (
 var vitalNames = []string{
 	"keyring", "password", "protected", config.KeptEngineFile, "groups/parts",
 	"cluster/member", "cluster/voter", "cluster/machine", "cluster/settings", "cluster/places", "cluster/drives", "cluster/map",
+	"cluster/history",
 }
 
 // vitalFile describes one of vitalNames.

@@ -288,6 +288,11 @@ func (m *Manager) claimHook(rec meta.DriveRecord, mine identity.Incarnation, tak
 		if err != nil {
 			return err
 		}
+		if !takeOver {
+			if err := m.checkRecoveredClaim(ctx, &rec, restored); err != nil {
+				return err
+			}
+		}
 		dismissed := m.Table.Guard.ledger.Record(rec.ID).Dismissed
 		if err := m.Table.Guard.admit(ctx, rec, found, takeOver || restored); err != nil {
 			return err

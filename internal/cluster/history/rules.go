@@ -1,0 +1,142 @@
+package history
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/strakefs/strake/internal/cluster/locate"
+	"github.com/strakefs/strake/internal/cluster/member"
+)
+
+// How long a group must have had no leader before it counts as dead, unless there is better evidence.
+const (
+	restartGrace  = 15 * time.Second // covers an election, and the restart of a server
+	isolatedGrace = 10 * time.Minute // covers machines that boot after a power cut
+)
+
+// evidence is what a node knows about its own group when it meets the leader of another history.
+type evidence struct {
+	self       member.NodeID
+	own, other *member.Lineage
+
+	voters  int // of the node's own group
+	present int // voters that answer, and still have its log
+	taken   int // voters at whose address the other history runs
+
+	foothold     bool // the other history runs at the address of a voter, or of another node with the keys
+	inPlace      bool // the recovered machine itself does, and not just a node that follows it
+	founderLives bool // the node that the recovered machine runs as still answers with the group's log
+	rival        bool // a node has seen both histories serve
+
+	led       bool          // a node that answers has had a leader since it started
+	sinceLed  time.Duration // the shortest silence among those nodes; valid with led
+	sinceSeen time.Duration // the shortest silence among all nodes that answer
+}
+
+// gather evaluates the answers of peers, which include this node. callerAt is the address of the other leader, which
+// may not listen yet.
+func (e *evidence) gather(group uint32, peers []member.Member, answers []locate.Answer, callerAt string) {
+	e.rival = e.own.Rivals.Has(e.other.History) || e.other.Rivals.Has(e.own.History)
+	// These are sets, because the only voter of a cluster is listed once for each of its addresses.
+	voters, present, taken := map[member.NodeID]bool{}, map[member.NodeID]bool{}, map[member.NodeID]bool{}
+	for _, m := range peers {
+		if m.Voter {
+			voters[m.NodeID] = true
+		}
+		runsOther, isFounder := m.Address == callerAt, true
+		if i := slices.IndexFunc(answers, func(a locate.Answer) bool { return a.Asked.Address == m.Address }); i >= 0 {
+			a := &answers[i]
+			h := a.Groups[group]
+			theirs := h.Follows()
+			runsOwn := theirs == nil || theirs.Is(e.own.History)
+			runsOther = !runsOwn && theirs.Is(e.other.History)
+			isFounder = a.From.NodeID == e.other.Founder
+			hasLog := runsOwn && a.HasLog(group)
+			if hasLog && m.Voter {
+				present[m.NodeID] = true
+			}
+			e.founderLives = e.founderLives || hasLog && isFounder
+			if runsOwn && h.Lineage != nil {
+				e.noteSilence(h.Led, h.Silence)
+				e.rival = e.rival || theirs.Rivals.Has(e.other.History)
+			}
+		}
+		if runsOther && m.Voter {
+			taken[m.NodeID] = true
+		}
+		e.foothold = e.foothold || runsOther
+		e.inPlace = e.inPlace || runsOther && isFounder
+	}
+	for n := range present {
+		delete(taken, n)
+	}
+	e.voters, e.present, e.taken = len(voters), len(present), len(taken)
+}
+
+func (e *evidence) noteSilence(led bool, silence time.Duration) {
+	e.sinceSeen = min(e.sinceSeen, silence)
+	if led && (!e.led || silence < e.sinceLed) {
+		e.led, e.sinceLed = true, silence
+	}
+}
+
+func (e *evidence) hasQuorum() bool { return e.present > e.voters/2 }
+
+// objection returns why the node keeps its history, or nil if it follows the other one.
+func (e *evidence) objection() error {
+	switch {
+	case e.taken > e.voters/2:
+		return nil // the group can never have a quorum again
+	case e.rival:
+		return errors.New("both have served at the same time")
+	case e.own.Replaces(e.other.History):
+		return errors.New("a recovery has replaced that one")
+	case e.founderLives && !e.inPlace:
+		return errors.New("the node from which that one was copied still runs")
+	case e.foothold && e.other.Replaces(e.own.History) && !e.led:
+		// These are old voters that return. The cluster's own machines have gone on without them, and they must
+		// not begin to serve as a second cluster.
+		return nil
+	case e.hasQuorum():
+		return errors.New("a majority of its own voters runs")
+	case slices.Contains(e.other.Consulted, e.self):
+		return nil // the recovery command has found no quorum either
+	case e.foothold && e.led:
+		return awaitSilence(e.sinceLed, restartGrace)
+	case e.other.Isolated && !e.foothold:
+		return awaitSilence(e.sinceSeen, isolatedGrace) // nothing tells it from a trial
+	}
+	return awaitSilence(e.sinceSeen, restartGrace)
+}
+
+func awaitSilence(silence, grace time.Duration) error {
+	if silence >= grace {
+		return nil
+	}
+	return fmt.Errorf("its own voters may be restarting, and it waits %v for them", grace)
+}
+
+// Living returns a history of group other than own whose voters have a quorum and have had a leader.
+func Living(group uint32, own member.History, answers []locate.Answer) (member.History, bool) {
+	for i := range answers {
+		h := answers[i].Groups[group]
+		theirs := h.Follows()
+		led := h.Led || h.Lineage == nil // releases up to 0.24.0 do not say
+		if theirs == nil || theirs.Is(own) || len(h.Voters) == 0 || !led {
+			continue
+		}
+		present := map[member.NodeID]bool{}
+		for j := range answers {
+			a := &answers[j]
+			if l := a.Groups[group].Follows(); l != nil && l.Is(theirs.History) && a.HasLog(group) && slices.Contains(h.Voters, a.Asked.Name) {
+				present[a.From.NodeID] = true
+			}
+		}
+		if len(present) > len(h.Voters)/2 {
+			return theirs.History, true
+		}
+	}
+	return member.History{}, false
+}

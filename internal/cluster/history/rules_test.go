@@ -1,0 +1,82 @@
+package history
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/strakefs/strake/internal/cluster/locate"
+	"github.com/strakefs/strake/internal/cluster/member"
+)
+
+func TestRules(t *testing.T) {
+	recovered := member.History{ID: "copy", Era: 7}
+	isolated := func(_, other *member.Lineage) { other.Isolated = true }
+	consulted := func(_, other *member.Lineage) { other.Consulted = []member.NodeID{9} }
+	rival := func(own, _ *member.Lineage) { own.Rivals = member.Histories{recovered} }
+	contested := func(own, other *member.Lineage) { other.Rivals = member.Histories{own.History} }
+	replaced := func(own, other *member.Lineage) { own.Former, other.Former = member.Histories{recovered}, nil }
+	sibling := func(_, other *member.Lineage) { other.Former = nil }
+	for _, c := range []struct {
+		name string
+		// One letter for each voter: - is down, s has just started, l has had a leader, o runs the other history,
+		// and c is where its leader calls from. The recovered machine runs as the first.
+		voters  string
+		silence time.Duration
+		change  func(own, other *member.Lineage)
+		follows bool
+	}{
+		{"an election", "-ll", time.Hour, consulted, false},
+		{"a cold start with a quorum", "-ss", time.Hour, nil, false},
+		{"a cold start, the original first", "s--", time.Hour, nil, false},
+		{"a cold start beside a trial", "-s-", time.Minute, isolated, false},
+		{"a cold start beside a known trial", "-s-", time.Hour, rival, false},
+		{"a trial that others have refused", "---", time.Hour, contested, false},
+		{"the only voter restarts", "-", time.Second, nil, false},
+		{"the only voter runs", "l", time.Hour, consulted, false},
+		{"one voter went alone", "oll", time.Hour, nil, false},
+		{"one voter went alone, and another restarts", "ol-", time.Second, nil, false},
+		{"a trial has got one voter", "sos", time.Hour, nil, false},
+		{"an old leader returns", "---", time.Hour, replaced, false},
+		{"a node of another recovery returns", "oss", time.Hour, sibling, false},
+
+		{"old voters return together", "oss", 0, nil, true},
+		{"the old leader returns with them", "scs", 0, nil, true},
+		{"a survivor that the recovery asked", "-l-", 0, consulted, true},
+		{"the only voter was rebuilt in place", "c", 0, nil, true},
+		{"a new machine with the old disks", "-s-", restartGrace, nil, true},
+		{"a new machine with only a backup", "---", isolatedGrace, isolated, true},
+		{"most voters have adopted a rival", "loo", 0, rival, true},
+	} {
+		own := new(member.Lineage)
+		other := &member.Lineage{History: recovered, Former: member.Histories{own.History}, Founder: 1}
+		if c.change != nil {
+			c.change(own, other)
+		}
+		var peers []member.Member
+		var answers []locate.Answer
+		callerAt := "spare"
+		for i, state := range c.voters {
+			m := member.Member{NodeID: member.NodeID(i + 1), Address: fmt.Sprint(i), Voter: true}
+			peers = append(peers, m)
+			h := locate.Holding{Lineage: own, Voters: []string{"some"}, Led: state == 'l', Silence: c.silence}
+			switch state {
+			case '-':
+				continue
+			case 'c':
+				callerAt = m.Address
+				continue
+			case 'o':
+				h.Lineage = other
+			}
+			answers = append(answers, locate.Answer{
+				Asked: m, From: member.Caller{NodeID: m.NodeID}, Holdings: locate.Holdings{Groups: map[uint32]locate.Holding{0: h}},
+			})
+		}
+		e := &evidence{self: 9, own: own, other: other, sinceSeen: c.silence}
+		e.gather(0, peers, answers, callerAt)
+		if why := e.objection(); (why == nil) != c.follows {
+			t.Errorf("%s: the objection is %v", c.name, why)
+		}
+	}
+}

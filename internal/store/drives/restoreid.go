@@ -1,0 +1,56 @@
+package drives
+
+import (
+	"context"
+
+	"github.com/strakefs/strake/internal/backend/drive/dir"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/osfs"
+)
+
+// RestoreID identifies the restore of metadata that is Unserved, and returns "" for any other metadata. The first call
+// after a restore stores fresh as its id.
+func RestoreID(ctx context.Context, m *meta.Store, fresh string) (string, error) {
+	var rec struct {
+		ID string `json:"id"`
+	}
+	restored, err := m.SettingJSON(ctx, anyClaimSetting, "the record of a restore", &rec)
+	if err != nil || !restored || rec.ID != "" {
+		return rec.ID, err
+	}
+	rec.ID = fresh
+	return rec.ID, m.PutSettingJSON(ctx, anyClaimSetting, &rec)
+}
+
+// HasLocalDrive reports whether one of the recorded drives is a directory that this machine can read.
+func HasLocalDrive(ctx context.Context, fsys osfs.FS, m *meta.Store) (bool, error) {
+	recs, err := m.Drives(ctx)
+	for i := range recs {
+		if recs[i].Kind != KindDir {
+			continue
+		}
+		if found, err := dir.ReadIdentity(fsys, recs[i].Where); err == nil && found.ID == recs[i].ID {
+			return true, nil
+		}
+	}
+	return false, err
+}
+
+// TakeOverGuard is implemented by the Nodes of a cluster.
+type TakeOverGuard interface {
+	// CheckTakeOver returns fsapi.Busy if the cluster from which the metadata was recovered still uses its drives.
+	CheckTakeOver(ctx context.Context, drive string) error
+}
+
+// checkRecoveredClaim keeps recovered metadata from claiming a bucket or a shared directory of a living cluster (D17).
+// A node guards its own drives. restored is the result of claims.takesAny.
+func (m *Manager) checkRecoveredClaim(ctx context.Context, rec *meta.DriveRecord, restored bool) error {
+	guard, inCluster := m.o.Nodes.(TakeOverGuard)
+	r := m.Table.Guard.ledger.Record(rec.ID)
+	firstClaimSinceRecovery := restored || r.Fork.Stamp != 0
+	takenOverOnPurpose := r.Dismissed && r.Fork.Stamp == 0
+	if !inCluster || rec.Kind == KindNode || !firstClaimSinceRecovery || takenOverOnPurpose {
+		return nil
+	}
+	return guard.CheckTakeOver(ctx, rec.Name)
+}
