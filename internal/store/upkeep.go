@@ -19,7 +19,7 @@ import (
 )
 
 func (n *Store) newUpkeep() (*upkeep.Upkeep, error) {
-	return upkeep.New(upkeep.Options{
+	o := upkeep.Options{
 		Store: n.Blob, Meta: n.Meta, Drives: n.Drives.Set, Keys: upkeepKeys{n}, FlushVolume: n.flushVolume, RenameCount: n.volumeMoves,
 		ReplacementOf: n.Drives.Successor, OnReplaced: n.DriveManager.ForgetReplaced,
 		Leaving:   func(id fsapi.DriveID) bool { return n.Drives.Wanted(n.Drives.Get(id).DriveRecord).Leaving() },
@@ -38,7 +38,11 @@ func (n *Store) newUpkeep() (*upkeep.Upkeep, error) {
 		Copiers:        2 * segmentBuffers(&n.Config),
 		Ages:           n.Meta.Ages,
 		Clock:          n.Clock, Log: n.Log,
-	})
+	}
+	if n.o.TuneUpkeep != nil {
+		n.o.TuneUpkeep(&o)
+	}
+	return upkeep.New(o)
 }
 
 // uploadAge returns how long a small segment may wait for its upload. None does if the metadata is in a bucket or in TiKV,
