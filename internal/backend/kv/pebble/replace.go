@@ -13,6 +13,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 )
 
 // Names that a repair uses.
@@ -101,6 +102,35 @@ func (g *generationFS) swapDirs(dir, aside, staged string) error {
 	return nil
 }
 
+// UndoInterruptedRepair moves the database back to dir if a repair has stopped between its two renames. That database
+// has every durable batch, and is repaired again later. In any other state it does nothing. The caller must exclude
+// other users of dir.
+func UndoInterruptedRepair(fs osfs.FS, dir string) error { return undoSwap(fsAdapter{fs}, dir) }
+
+func undoSwap(fs vfs.FS, dir string) error {
+	dir = path.Clean(dir)
+	_, dirErr := fs.Stat(dir)
+	_, asideErr := fs.Stat(dir + replacedSuffix)
+	_, stagedErr := fs.Stat(dir + stagedSuffix)
+	// Without the staged directory the swap was completed, and the one that was set aside is out of date.
+	if halfway := osfs.Absent(dirErr) && asideErr == nil && stagedErr == nil; !halfway {
+		return nil
+	}
+	err := fs.Rename(dir+replacedSuffix, dir)
+	if err == nil {
+		err = syncParent(fs, dir)
+	}
+	return fsapi.Wrap(errKind(err), err, "kv: undo the interrupted repair of "+dir)
+}
+
+func syncParent(fs vfs.FS, dir string) error {
+	parent, err := fs.OpenDir(path.Dir(dir))
+	if err != nil {
+		return err
+	}
+	return errors.Join(parent.Sync(), parent.Close())
+}
+
 // tableFile reports unreadable sectors, which Pebble only returns to the reader.
 type tableFile struct {
 	vfs.File
@@ -130,6 +160,9 @@ type replacement struct {
 
 // Stage implements kv.Replacer.
 func (s *walStore) Stage() (kv.Replacement, error) {
+	if _, err := s.baseFS.Stat(s.o.Dir); err != nil { // Recover must undo the last swap first
+		return nil, openError(s.o.Dir, err)
+	}
 	o := s.o
 	o.Dir, o.CacheBytes = path.Clean(o.Dir)+stagedSuffix, stagedCacheBytes
 	o.MemTableBytes = min(o.MemTableBytes, stagedMemTableBytes)
@@ -164,8 +197,7 @@ func (r *replacement) Apply(ctx context.Context, c kv.Commit) error {
 	return r.tables.Apply(c)
 }
 
-// Install implements kv.Replacement. A crash between its two renames leaves the directory missing, and a complete copy
-// under stagedSuffix.
+// Install implements kv.Replacement. A crash between its two renames leaves the directory missing: see UndoInterruptedRepair.
 func (r *replacement) Install() error {
 	ctx, cancel := context.WithTimeout(context.Background(), stagedFlushTimeout)
 	defer cancel()
@@ -180,6 +212,9 @@ func (r *replacement) Install() error {
 	}
 	if err := s.baseFS.RemoveAll(aside); err != nil {
 		return fsapi.Wrap(errKind(err), err, "kv: remove "+aside)
+	}
+	if err := syncParent(s.baseFS, dir); err != nil { // undoSwap relies on the staged name
+		return openError(dir, err)
 	}
 	lock, err := lockDir(r.dir, s.baseFS)
 	if err != nil {

@@ -1,7 +1,6 @@
 package pebble
 
 import (
-	"errors"
 	"iter"
 	"path"
 
@@ -36,15 +35,14 @@ func (s *walStore) Recover(missing func(after kv.Seq) iter.Seq2[kv.Commit, error
 // reopen replaces the database with a new instance in which every batch is durable. It returns the number of replayed batches.
 func (s *walStore) reopen(missing func(after kv.Seq) iter.Seq2[kv.Commit, error]) (int, error) {
 	dir := path.Clean(s.o.Dir)
+	if err := undoSwap(s.baseFS, dir); err != nil {
+		return 0, err
+	}
 	if _, err := s.baseFS.Stat(dir); err != nil { // Pebble would make an empty one
 		return 0, openError(dir, err)
 	}
 	if s.renameUnsynced {
-		parent, err := s.baseFS.OpenDir(path.Dir(dir))
-		if err == nil {
-			err = errors.Join(parent.Sync(), parent.Close())
-		}
-		if err != nil {
+		if err := syncParent(s.baseFS, dir); err != nil {
 			return 0, openError(dir, err)
 		}
 		s.renameUnsynced = false
