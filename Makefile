@@ -47,7 +47,7 @@ bench: build ## compare with a loopback mount of the same disk
 	@tools/needs acceptance
 	$(GO) run ./bench
 
-nightly: build ## what is too long for CI: race-built servers, a rolling upgrade, new model seeds, real buckets; needs root
+nightly: build ## what is too long for CI: race-built servers, a rolling upgrade, new model seeds, chaos, real buckets; needs root
 	@tools/needs deploy
 	@tools/needs test
 	@tools/test nightly
@@ -58,7 +58,7 @@ long: build ## the long campaigns: crash points, kill -9, random histories
 race: build ## the fast tests under the race detector
 	@tools/test race
 
-chaos: ## 500 lives of 200 steps in which everything fails that may (CHAOS="FROM TO" for others); see docs/internals/testing.md
+chaos: ## 200 scripts of failing hardware and operator mistakes (CHAOS="FROM TO" or CHAOS=FILE for others); see docs/internals/testing.md
 	@tools/chaos $(CHAOS)
 
 model: build ## 200 stories through every door, compared with a reference model (SEEDS="FROM TO" for others); see docs/internals/testing.md

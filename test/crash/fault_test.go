@@ -59,7 +59,7 @@ func testFaults(t *testing.T, test string, places []string, short, campaign int)
 					if h == nil {
 						return
 					}
-					h.options.Drive = nil
+					h.options.WrapDrive = nil
 					for i := range h.points {
 						if err := h.judge(t.Context(), &h.points[i]); err != nil {
 							t.Errorf("crash %d: %v%s", i, err, again)

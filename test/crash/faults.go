@@ -14,12 +14,18 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/fault"
 	"github.com/strakefs/strake/internal/backend/kv/pebble"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
-	"github.com/strakefs/strake/test/stack"
+	"github.com/strakefs/strake/internal/store"
+	"github.com/strakefs/strake/internal/store/drives"
+	"github.com/strakefs/strake/test/teststore"
 )
+
+// metaDir is the directory of the metadata engine.
+const metaDir = teststore.DataDir + "/meta"
 
 // The places where calls fail.
 const (
@@ -33,13 +39,13 @@ type faults struct {
 	errno syscall.Errno // EIO or ENOSPC
 	where string
 
-	mu    sync.Mutex
-	rng   *rand.Rand
-	on    bool
-	left  int // calls until on changes
-	odds  float64
-	ended bool
-	count int // calls that failed
+	mu     sync.Mutex
+	rng    *rand.Rand
+	on     bool
+	left   int // calls until on changes
+	odds   float64
+	active bool
+	count  int // calls that failed
 }
 
 func newFaults(seed uint64, errno syscall.Errno, where string) *faults {
@@ -47,31 +53,31 @@ func newFaults(seed uint64, errno syscall.Errno, where string) *faults {
 }
 
 // configure puts the faults where they belong.
-func (f *faults) configure(o *stack.Options) {
+func (f *faults) configure(o *store.Options) {
 	switch f.where {
 	case inDrives:
-		o.Drive = func(d drive.Drive) drive.Drive { return fault.New(d, f.rule, nil) }
+		o.WrapDrive = func(d drive.Drive) drive.Drive { return teststore.WithFaults(d, f.rule) }
 	case inLog:
-		set := o.PebbleOptions
-		o.PebbleOptions = func(p *pebble.Options) {
+		set := o.Machine.TunePebble
+		o.Machine.TunePebble = func(p *pebble.Options) {
 			set(p)
-			p.Clock = clocktest.FixedTimers(p.Clock, time.Millisecond) // how long the engine waits must not bound how much is tried
+			p.Clock = clocktest.FixedTimers(clock.Real, time.Millisecond) // how long the engine waits must not bound how much is tried
 		}
 	}
 }
 
-// end lets everything go well from now on.
-func (f *faults) end() {
+// setActive begins or ends the faults.
+func (f *faults) setActive(active bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.ended = true
+	f.active = active
 }
 
 // strike decides about one call.
 func (f *faults) strike(writes bool) (fails bool, delay time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.ended {
+	if !f.active {
 		return false, 0
 	}
 	if f.left--; f.left < 0 {
@@ -115,7 +121,7 @@ func (f *faults) below(c osfstest.Call) (o osfstest.Outcome) {
 // belowLog is the rule for calls below the metadata engine: whatever changes
 // something may fail.
 func (f *faults) belowLog(c osfstest.Call) (o osfstest.Outcome) {
-	if path.Base(path.Dir(c.Name)) != "meta" && path.Base(c.Name) != "meta" {
+	if path.Dir(c.Name) != metaDir && c.Name != metaDir {
 		return o
 	}
 	switch c.Op {
@@ -150,7 +156,8 @@ func (f *faults) caused(err error) bool {
 	if f.errno == syscall.ENOSPC {
 		return errors.Is(err, fsapi.NoSpace)
 	}
-	return errors.Is(err, fsapi.IO)
+	// After several errors in a row, the drive manager stops writing to a drive. Placement then reports a lack of drives.
+	return errors.Is(err, fsapi.IO) || f.where != inLog && strings.Contains(err.Error(), "is suspect")
 }
 
 // causedInUpkeep is caused for upkeep. Unlike a client, it is told that a drive on which reads keep failing is
@@ -162,16 +169,22 @@ func (f *faults) causedInUpkeep(err error) bool {
 // settle checks, when the faults have ended, that everything is as if there had
 // been none.
 func (h *history) settle(ctx context.Context) error {
+	if err := drives.AwaitHealth(ctx, h.s.DriveManager, true); err != nil {
+		return err
+	}
 	if err := h.awaitEngine(ctx); err != nil {
 		return err
 	}
 	if err := h.s.Local.Syncfs(ctx); err != nil {
 		return fmt.Errorf("syncfs after the faults: %w", err)
 	}
+	if err := h.s.Backups.Flush(ctx); err != nil {
+		return fmt.Errorf("back up the metadata after the faults: %w", err)
+	}
 	if err := heal(ctx, h.s); err != nil {
 		return fmt.Errorf("after the faults: %w", err)
 	}
-	if err := h.s.Check(ctx); err != nil {
+	if err := h.s.Layers().Check(ctx); err != nil {
 		return fmt.Errorf("after the faults: %w", err)
 	}
 	if err := h.exact(ctx); err != nil {
@@ -182,16 +195,27 @@ func (h *history) settle(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := h.s.Restart(); err != nil {
+	if err := h.restart(ctx); err != nil {
 		return fmt.Errorf("restart after the faults: %w", err)
 	}
-	if err := h.s.CheckSpace(ctx); err != nil {
+	if err := h.s.Layers().CheckSpace(ctx); err != nil {
 		return fmt.Errorf("after the faults and a restart: %w", err)
 	}
 	if err := h.exact(ctx); err != nil {
 		return fmt.Errorf("after the faults and a restart: %w", err)
 	}
 	return nil
+}
+
+// restart stops the store cleanly, and opens it again. After an error h.s is nil.
+func (h *history) restart(ctx context.Context) error {
+	old := h.s
+	h.s = nil
+	err := old.Close(ctx)
+	if err == nil {
+		h.s, err = openOn(ctx, old.Machine.FS, h.options)
+	}
+	return err
 }
 
 // awaitEngine waits until the metadata engine has noticed that neither its log nor
@@ -211,7 +235,7 @@ func (h *history) awaitEngine(ctx context.Context) error {
 
 // heal has a scrub repair replicas that could not be read for a while, were
 // written again from another, and could not be written.
-func heal(ctx context.Context, s *stack.Stack) error {
+func heal(ctx context.Context, s *teststore.Store) error {
 	r, err := s.Upkeep.Scrub(ctx, true)
 	for _, b := range r.Bad {
 		if !b.Repaired {

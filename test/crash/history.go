@@ -5,44 +5,40 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"path"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
-	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/kv/pebble"
-	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/chunkid"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/store"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
-	"github.com/strakefs/strake/test/stack"
+	"github.com/strakefs/strake/test/teststore"
 	"github.com/strakefs/strake/test/workload"
 )
 
 // configure chooses how the store of a history is built: every bound so small
 // that it is met. The same seed gives the same store.
-func configure(seed uint64) stack.Options {
+func configure(seed uint64) (o store.Options, hasTrash bool) {
 	r := rand.New(rand.NewPCG(seed, 77))
-	o := stack.Options{
-		Drives:  1 + r.IntN(3),
-		Cipher:  pick(r, []fsapi.Cipher{fsapi.CipherNone, fsapi.CipherAES256GCM, fsapi.CipherXChaCha20}),
-		Keyring: r.IntN(3) == 0,
-		Policy: policy.Policy{
-			Chunking:    pick(r, []policy.Chunking{{Min: 512, Avg: 4096, Max: 16384}, {Fixed: 4096}, {Fixed: 65536}, {}}),
-			Compression: pick(r, []policy.Compression{"auto", "none", "s2", "zstd-3"}),
-		},
+	drives := 1 + r.IntN(3)
+	p := policy.Policy{
+		Chunking:    pick(r, []policy.Chunking{{Min: 512, Avg: 4096, Max: 16384}, {Fixed: 4096}, {Fixed: 65536}, {}}),
+		Compression: pick(r, []policy.Compression{"auto", "none", "s2", "zstd-3"}),
+		Copies:      []policy.Copy{{Tier: "hot", Replicas: min(drives, 1+r.IntN(2))}},
+		Trash:       pick(r, []time.Duration{-1, -1, 24 * time.Hour}),
 	}
-	if o.Drives > 1 && r.IntN(2) == 0 {
-		o.Policy.Copies = []policy.Copy{{Tier: "hot", Replicas: 2}}
-	}
-	if r.IntN(3) == 0 {
-		o.Policy.Trash = 24 * time.Hour
-	}
+	o.Config = storeConfig(drives, p)
+	o.Config.Volume.Cipher = pick(r, []fsapi.Cipher{fsapi.CipherNone, fsapi.CipherAES256GCM, fsapi.CipherXChaCha20}).String()
 	journal := pick(r, []int{1 << 10, 16 << 10, 512 << 10})
 	segment := pick(r, []int64{64 << 10, 256 << 10, 4 << 20})
 	memtable := pick(r, []int64{64 << 10, 256 << 10, 1 << 20})
@@ -50,9 +46,9 @@ func configure(seed uint64) stack.Options {
 	dirty := pick(r, []int64{256 << 10, 4 << 20, 256 << 20})
 	inline := pick(r, []int{0, 0, -1})
 	batch := pick(r, []int64{64 << 10, 4 << 20})
-	o.PebbleOptions = func(p *pebble.Options) { p.MemTableBytes = memtable }
-	o.Hash = pick(r, []chunkid.Hash{chunkid.SHA256, chunkid.BLAKE3})
-	o.BlobOptions = func(b *blob.Options) {
+	o.Machine.TunePebble = func(p *pebble.Options) { p.MemTableBytes = memtable }
+	o.Config.Volume.Hash = pick(r, []chunkid.Hash{chunkid.SHA256, chunkid.BLAKE3}).String()
+	o.TuneBlob = func(b *blob.Options) {
 		var batches atomic.Int64
 		b.BlockFrames = []func() bool{
 			func() bool { return false },
@@ -61,12 +57,32 @@ func configure(seed uint64) stack.Options {
 		}[seed%3]
 		b.SegmentBytes, b.JournalMaxBytes, b.CacheBytes = segment, journal, 256<<10
 	}
-	o.UpkeepOptions = func(u *upkeep.Options) { u.BatchBytes = batch }
-	o.VFSOptions = func(v *local.Options) {
-		v.FlushAge, v.MaxDirtyBytes, v.MaxInlineBytes, v.SegmentBytes, v.CachedInodes = age, dirty, inline, max(segment, 128<<10), 30
+	o.TuneUpkeep = func(u *upkeep.Options) { u.BatchBytes = batch }
+	o.OnOpen = func(_ context.Context, v *local.Options) error {
+		v.FlushAge, v.Budget, v.MaxInlineBytes, v.SegmentBytes, v.CachedInodes = age, local.NewBudget(dirty), inline, max(segment, 128<<10), 30
 		v.IsLocal = func([]policy.Copy) bool { return seed%2 == 1 }
+		return nil
 	}
-	return o
+	return o, p.Trash > 0
+}
+
+// storeConfig configures a store with some directory drives.
+func storeConfig(drives int, p policy.Policy) config.Config {
+	c := teststore.Config()
+	c.Volume.Policy = p.String()
+	c.Backup.Group, c.Backup.Checkpoint = 64<<10, 256<<10
+	c.Read.OutageWait = 0
+	for i := range drives {
+		name := fmt.Sprint("drive", i)
+		c.Drives = append(c.Drives, config.Drive{Name: name, Path: path.Join(teststore.DrivesDir, name), Tier: "hot"})
+	}
+	return c
+}
+
+// openOn opens a store on a disk.
+func openOn(ctx context.Context, disk osfs.FS, o store.Options) (*teststore.Store, error) {
+	o.Machine.FS = disk
+	return teststore.Open(ctx, o)
 }
 
 // point is a clone of the disk, and what was known when it was taken.
@@ -80,15 +96,15 @@ type point struct {
 
 // history is one run of clients over one store, with the clones taken of it.
 type history struct {
-	seed    uint64
-	options stack.Options
-	s       *stack.Stack
-	ships   *checkpoint.Shipper
-	faults  *faults // nil: none
-	clients []*workload.Client
-	tickets atomic.Int64
-	kick    chan struct{} // a client has done something
-	full    chan struct{} // closed when all points are taken
+	seed     uint64
+	options  store.Options
+	s        *teststore.Store
+	hasTrash bool
+	faults   *faults // nil: none
+	clients  []*workload.Client
+	tickets  atomic.Int64
+	kick     chan struct{} // a client has done something
+	full     chan struct{} // closed when all points are taken
 
 	mu     sync.Mutex
 	rng    *rand.Rand
@@ -113,55 +129,49 @@ func clientsOf(seed uint64) int {
 // play runs a history until enough points are taken, with faults if they are
 // given.
 func play(ctx context.Context, seed uint64, points int, f *faults) (*history, error) {
-	h, disk, fault, err := begin(seed, f)
+	h, disk, fault, err := begin(ctx, seed, f)
 	if err != nil {
 		return nil, err
 	}
 	h.want = points
 	if err := h.populate(ctx); err != nil {
-		return nil, errors.Join(err, h.s.Close())
+		return nil, errors.Join(err, h.s.Close(ctx))
 	}
 	h.next = h.rng.IntN(h.stride)
 	fault.SetRule(h.rule(disk))
+	if f != nil {
+		f.setActive(true)
+	}
 	err = h.run(ctx)
 	if f != nil {
-		f.end()
+		f.setActive(false)
 		err = errors.Join(err, h.settle(ctx))
 	}
 	// Ending is something that the power can be cut in, too.
-	err = errors.Join(err, h.s.Close())
+	if h.s != nil {
+		err = errors.Join(err, h.s.Close(ctx))
+	}
 	fault.SetRule(nil)
 	return h, err
 }
 
 // begin opens the store of a history over a disk, with a place for faults.
-func begin(seed uint64, f *faults) (*history, *osfstest.Mem, *osfstest.Fault, error) {
+func begin(ctx context.Context, seed uint64, f *faults) (*history, *osfstest.Mem, *osfstest.Fault, error) {
 	h := &history{
-		seed: seed, options: configure(seed), faults: f, kick: make(chan struct{}, 100), full: make(chan struct{}),
+		seed: seed, faults: f, kick: make(chan struct{}, 100), full: make(chan struct{}),
 		rng: rand.New(rand.NewPCG(seed, 1)),
 	}
-	h.stride = 10 << h.rng.IntN(8)
+	h.options, h.hasTrash = configure(seed)
+	h.stride = 10 << h.rng.IntN(7)
 	if f != nil {
 		h.stride = 200 // so that there is time to fail
 		f.configure(&h.options)
 	}
 	disk := osfstest.NewMem(osfstest.MemOptions{})
 	fault := osfstest.NewFault(disk, nil)
-	h.options.FS = fault
 	var err error
-	if h.s, err = stack.Open(h.options); err != nil {
-		return nil, nil, nil, err
-	}
-	if h.ships, err = shipper(h.s); err != nil {
-		return nil, nil, nil, errors.Join(err, h.s.Close())
-	}
-	return h, disk, fault, nil
-}
-
-func shipper(s *stack.Stack) (*checkpoint.Shipper, error) {
-	return checkpoint.New(checkpoint.Options{
-		Engine: s.KV, Drives: s.Set.All, StoreKey: s.Keys.StoreKey(), IsCounter: meta.IsCounter, GroupBytes: 64 << 10, CheckpointBytes: 256 << 10,
-	})
+	h.s, err = openOn(ctx, fault, h.options)
+	return h, disk, fault, err
 }
 
 // populate makes the clients and their directories.
@@ -171,7 +181,7 @@ func (h *history) populate(ctx context.Context) error {
 		return err
 	}
 	for id := range clientsOf(h.seed) {
-		o := workload.Options{ID: id, Seed: h.seed, Shared: a.Ino, Tickets: &h.tickets, Trash: h.options.Policy.Trash > 0}
+		o := workload.Options{ID: id, Seed: h.seed, Shared: a.Ino, Tickets: &h.tickets, Trash: h.hasTrash}
 		c, err := workload.New(ctx, h.s.Local, o)
 		if err != nil {
 			return err
@@ -184,12 +194,14 @@ func (h *history) populate(ctx context.Context) error {
 	return h.s.Local.Syncfs(ctx)
 }
 
-// rule takes a clone now and then, within whatever call comes by.
+// rule takes a clone now and then, before a call that changes the disk.
 func (h *history) rule(disk *osfstest.Mem) osfstest.Rule {
 	return func(c osfstest.Call) osfstest.Outcome {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.calls++
+		if teststore.ChangesDisk(c) {
+			h.calls++
+		}
 		if h.calls <= h.next || len(h.points) >= h.want {
 			return h.faults.below(c)
 		}
@@ -272,7 +284,7 @@ func (h *history) upkeepStep(ctx context.Context, n int) (err error) {
 		_, err = h.s.Upkeep.Compact(ctx, true)
 	case 7:
 		what = "checkpoint"
-		err = h.ships.Flush(ctx)
+		err = h.s.Backups.Flush(ctx)
 	case 8:
 		what = "drop caches"
 		err = h.s.Local.DropCaches(ctx)

@@ -15,7 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
-	"github.com/strakefs/strake/test/stack"
+	"github.com/strakefs/strake/test/teststore"
 	"github.com/strakefs/strake/test/workload"
 )
 
@@ -30,25 +30,26 @@ func (h *history) judge(ctx context.Context, p *point) error {
 			return fmt.Errorf("first opening: %w", err)
 		}
 	}
-	o := h.options
-	o.FS = disk
-	s, err := stack.Open(o)
+	s, err := openOn(ctx, disk, h.options)
 	if err != nil {
 		return err
 	}
 	err = h.examine(ctx, s, p)
 	if err == nil {
-		err = goOn(ctx, s, r, disk)
+		err = h.goOn(ctx, s, r, disk)
 	}
-	return errors.Join(err, s.Close())
+	return errors.Join(err, s.Close(ctx))
 }
 
 // again cuts the power while the store is opening, or soon after.
 func (h *history) again(ctx context.Context, r *rand.Rand, disk *osfstest.Mem) (second *osfstest.Mem, err error) {
 	fault := osfstest.NewFault(disk, nil)
-	calls, at := 0, 1+r.IntN(150)
+	calls, at := 0, 1+r.IntN(200)
 	take := make(chan struct{}, 1) // of one: guards calls, r and second
-	fault.SetRule(func(osfstest.Call) osfstest.Outcome {
+	fault.SetRule(func(c osfstest.Call) osfstest.Outcome {
+		if !teststore.ChangesDisk(c) {
+			return osfstest.Outcome{}
+		}
 		take <- struct{}{}
 		if calls++; calls == at {
 			second = disk.CrashClone(r, osfstest.AnyCrash(r))
@@ -56,16 +57,14 @@ func (h *history) again(ctx context.Context, r *rand.Rand, disk *osfstest.Mem) (
 		<-take
 		return osfstest.Outcome{}
 	})
-	o := h.options
-	o.FS = fault
-	s, err := stack.Open(o)
+	s, err := openOn(ctx, fault, h.options)
 	if err != nil {
 		return nil, err
 	}
 	if _, err = s.Upkeep.Pack(ctx); err == nil {
 		err = s.Local.Syncfs(ctx)
 	}
-	if err = errors.Join(err, s.Close()); err != nil {
+	if err = errors.Join(err, s.Close(ctx)); err != nil {
 		return nil, err
 	}
 	if second == nil { // it took fewer calls
@@ -76,7 +75,7 @@ func (h *history) again(ctx context.Context, r *rand.Rand, disk *osfstest.Mem) (
 
 // examine compares what is there with what clients did, checks all invariants,
 // reclaims all space that can be, and compares again.
-func (h *history) examine(ctx context.Context, s *stack.Stack, p *point) error {
+func (h *history) examine(ctx context.Context, s *teststore.Store, p *point) error {
 	var verdicts []*workload.Verdict
 	for _, c := range h.clients {
 		v := workload.Judge(h.clients, c, p.before, p.after)
@@ -92,6 +91,9 @@ func (h *history) examine(ctx context.Context, s *stack.Stack, p *point) error {
 	if err := workload.Order(verdicts); err != nil {
 		return err
 	}
+	if err := s.Backups.Flush(ctx); err != nil { // a scrub reports the backups that the crash has interrupted
+		return err
+	}
 	if h.faults != nil {
 		if err := heal(ctx, s); err != nil {
 			return err
@@ -103,10 +105,10 @@ func (h *history) examine(ctx context.Context, s *stack.Stack, p *point) error {
 				return err
 			}
 		}
-		if err := s.Check(ctx); err != nil {
+		if err := s.Layers().Check(ctx); err != nil {
 			return fmt.Errorf("check: %w", err)
 		}
-		if err := s.CheckSpace(ctx); err != nil {
+		if err := s.Layers().CheckSpace(ctx); err != nil {
 			return fmt.Errorf("space: %w", err)
 		}
 		if err := s.Local.DropCaches(ctx); err != nil {
@@ -117,7 +119,7 @@ func (h *history) examine(ctx context.Context, s *stack.Stack, p *point) error {
 }
 
 // goOn works with what is there: new files, a crash, everything deleted.
-func goOn(ctx context.Context, s *stack.Stack, r *rand.Rand, disk *osfstest.Mem) error {
+func (h *history) goOn(ctx context.Context, s *teststore.Store, r *rand.Rand, disk *osfstest.Mem) error {
 	want := map[string][]byte{}
 	for i := range 4 {
 		name := fmt.Sprint("later", i)
@@ -130,20 +132,14 @@ func goOn(ctx context.Context, s *stack.Stack, r *rand.Rand, disk *osfstest.Mem)
 		}
 		want[name] = data
 	}
-	ships, err := shipper(s)
-	if err != nil {
-		return err
-	}
-	if err := ships.Flush(ctx); err != nil {
+	if err := s.Backups.Flush(ctx); err != nil {
 		return fmt.Errorf("checkpoint after the crash: %w", err)
 	}
-	o := s.Options
-	o.FS = disk.CrashClone(r, osfstest.AnyCrash(r))
-	again, err := stack.Open(o)
+	again, err := openOn(ctx, disk.CrashClone(r, osfstest.AnyCrash(r)), h.options)
 	if err != nil {
 		return fmt.Errorf("open after another crash: %w", err)
 	}
-	return errors.Join(deleteAll(ctx, again, want), again.Close())
+	return errors.Join(deleteAll(ctx, again, want), again.Close(ctx))
 }
 
 // putFile makes a file, durably.
@@ -161,7 +157,7 @@ func putFile(ctx context.Context, fs *local.FS, name string, data []byte) error 
 
 // deleteAll compares some files, deletes everything and checks that nothing is
 // left on any drive.
-func deleteAll(ctx context.Context, s *stack.Stack, want map[string][]byte) error {
+func deleteAll(ctx context.Context, s *teststore.Store, want map[string][]byte) error {
 	for name, data := range want {
 		a, err := s.Local.Lookup(ctx, fsapi.Root, fsapi.RootIno, name)
 		if err != nil {
@@ -178,24 +174,24 @@ func deleteAll(ctx context.Context, s *stack.Stack, want map[string][]byte) erro
 	if _, err := s.Local.EmptyTrash(ctx, 0, time.Time{}); err != nil {
 		return err
 	}
-	if err := s.CheckSpace(ctx); err != nil {
+	if err := s.Layers().CheckSpace(ctx); err != nil {
 		return fmt.Errorf("with everything deleted: %w", err)
 	}
-	if err := s.Check(ctx); err != nil {
+	if err := s.Layers().Check(ctx); err != nil {
 		return fmt.Errorf("with everything deleted: %w", err)
 	}
 	return empty(ctx, s)
 }
 
 // empty checks that no segment is left, recorded or not.
-func empty(ctx context.Context, s *stack.Stack) error {
+func empty(ctx context.Context, s *teststore.Store) error {
 	var errs []error
 	err := s.Meta.Segments(ctx, fsapi.SegmentID{}, func(u meta.SegmentUse) bool {
 		errs = append(errs, fmt.Errorf("everything is deleted, but segment %v is recorded, with %d live bytes", u.ID, u.LiveBytes))
 		return true
 	})
 	errs = append(errs, err)
-	for _, d := range s.Set.All() {
+	for _, d := range s.Drives.Set.All() {
 		errs = append(errs, d.List(ctx, blob.SegmentPrefix, "", func(b drive.Blob) error {
 			return fmt.Errorf("everything is deleted, but drive %s holds %s", d.Info().Name, b.Name)
 		}))

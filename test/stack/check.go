@@ -12,10 +12,21 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs/local"
 )
 
+// Layers are the parts of an open store that the checks use.
+type Layers struct {
+	Meta   *meta.Store
+	Set    *blob.DriveSet
+	Blob   *blob.Store
+	Upkeep *upkeep.Upkeep
+	Volume fsapi.VolumeID
+	Local  *local.FS
+}
+
 // CheckClean fails the test where the store is not in order: see Check.
-func (s *Stack) CheckClean(t testing.TB) {
+func (s *Layers) CheckClean(t testing.TB) {
 	t.Helper()
 	if err := s.Check(context.Background()); err != nil {
 		t.Errorf("the store is not clean: %v", err)
@@ -27,7 +38,7 @@ const maxProblems = 20
 
 // Check verifies, after a Syncfs, every invariant between metadata records,
 // that every extent reads, and that every frame of every replica verifies.
-func (s *Stack) Check(ctx context.Context) error {
+func (s *Layers) Check(ctx context.Context) error {
 	if err := s.Local.Syncfs(ctx); err != nil {
 		return fmt.Errorf("syncfs: %w", err)
 	}
@@ -46,7 +57,7 @@ func (s *Stack) Check(ctx context.Context) error {
 }
 
 // CheckMeta is the part of Check that looks at metadata records only.
-func (s *Stack) CheckMeta(ctx context.Context) error {
+func (s *Layers) CheckMeta(ctx context.Context) error {
 	var errs []error
 	err := s.Meta.Check(ctx, s.Volume, nil, func(p meta.Problem) {
 		if len(errs) < maxProblems {
@@ -57,8 +68,9 @@ func (s *Stack) CheckMeta(ctx context.Context) error {
 }
 
 // GC packs the journal, then releases, sweeps, compacts and deletes, without
-// delays, until nothing changes. Doubts are errors: a test has none.
-func (s *Stack) GC(ctx context.Context) error {
+// delays, until nothing changes. It also empties the quarantine, which has the leftovers of crashes.
+// Doubts are errors: a test has none.
+func (s *Layers) GC(ctx context.Context) error {
 	if err := s.reclaim(ctx); err != nil {
 		return err
 	}
@@ -66,7 +78,7 @@ func (s *Stack) GC(ctx context.Context) error {
 		return fmt.Errorf("pack: %w", err)
 	}
 	for range 10 {
-		r, err := s.Upkeep.GC(ctx, upkeep.GCOptions{SkipDelay: true})
+		r, err := s.Upkeep.GC(ctx, upkeep.GCOptions{SkipDelay: true, Quarantine: upkeep.ReleaseQuarantine})
 		if err != nil {
 			return fmt.Errorf("gc: %w", err)
 		}
@@ -82,7 +94,7 @@ func (s *Stack) GC(ctx context.Context) error {
 
 // reclaim releases the storage of everything that is gone, as the file system
 // does in the background.
-func (s *Stack) reclaim(ctx context.Context) error {
+func (s *Layers) reclaim(ctx context.Context) error {
 	for more := true; more; {
 		_, err := s.Meta.Update(ctx, s.Volume, kv.UpdateOptions{}, func(tx *meta.Tx) (err error) {
 			more, err = tx.Reclaim(1000)
@@ -99,7 +111,7 @@ func (s *Stack) reclaim(ctx context.Context) error {
 // recorded and in which something lives, and no others; but what this process
 // wrote and then had no use for it may keep for a time: Restart before, to have
 // that checked too. Nothing else may use the store.
-func (s *Stack) CheckSpace(ctx context.Context) error {
+func (s *Layers) CheckSpace(ctx context.Context) error {
 	if err := s.GC(ctx); err != nil {
 		return err
 	}

@@ -17,10 +17,6 @@ import (
 const password = "test"
 
 func (s *Stack) openKeys() (err error) {
-	if s.NewKeys != nil {
-		s.Keys, err = s.NewKeys(s.FS)
-		return err
-	}
 	if !s.Keyring {
 		s.Keys = fixed{s.Cipher, s.Hash}
 		return nil

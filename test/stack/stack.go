@@ -1,6 +1,7 @@
 // Package stack builds the file system from its layers for tests: engine,
 // metadata, drives, chunks, upkeep, one volume, over a file system that a test
-// can crash or make fail.
+// can crash or make fail. It is a fixture for tests of single layers and doors, and has no
+// drive manager, metadata backups or deletion guards: package teststore opens the real store.
 //
 // It owns: the order of opening and closing, and what clean means. It must not
 // know doors, nor what a test does with the volume. Nothing in it relies on a
@@ -65,13 +66,6 @@ type Options struct {
 
 	// Drive wraps each drive, to make it fail.
 	Drive func(drive.Drive) drive.Drive
-	// OpenDrives, where set, fills the set instead, with drives of which it
-	// remains the owner. Drives and Drive mean nothing then.
-	OpenDrives func(*blob.DriveSet) error
-	// OpenEngine, where set, opens the engine instead; Engine means nothing then.
-	OpenEngine func() (kv.Engine, error)
-	// NewKeys, where set, makes the keys instead.
-	NewKeys func(osfs.FS) (blob.Keys, error)
 	// Index wraps the metadata that blobs are looked up in.
 	Index func(blob.Index) blob.Index
 	// These change a layer's options before it is made.
@@ -108,14 +102,9 @@ func (o *Options) defaults() {
 // Stack is an open store. Its fields change with Restart only.
 type Stack struct {
 	Options
-	KV     kv.Engine
-	Meta   *meta.Store
-	Keys   blob.Keys
-	Set    *blob.DriveSet
-	Blob   *blob.Store
-	Upkeep *upkeep.Upkeep
-	Volume fsapi.VolumeID
-	Local  *local.FS
+	Layers
+	KV   kv.Engine
+	Keys blob.Keys
 
 	closers []closer // in the order of opening
 	closed  bool
@@ -213,13 +202,6 @@ func (s *Stack) Restart() error {
 func (s *Stack) openDir() error { return osfs.MkdirSynced(s.FS, s.Dir, 0o700) }
 
 func (s *Stack) openEngine() (err error) {
-	if s.OpenEngine != nil {
-		if s.KV, err = s.OpenEngine(); err != nil {
-			return err
-		}
-		s.onClose("engine", s.KV.Close)
-		return nil
-	}
 	if s.Engine == Mem {
 		if s.KV != nil {
 			return nil
@@ -257,9 +239,6 @@ func (s *Stack) DrivePath(i int) string { return path.Join(s.Dir, fmt.Sprint("dr
 
 func (s *Stack) openDrives() error {
 	s.Set = blob.NewDriveSet()
-	if s.OpenDrives != nil {
-		return s.OpenDrives(s.Set)
-	}
 	for i := range s.Drives {
 		if err := s.openDrive(i); err != nil {
 			return err

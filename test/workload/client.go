@@ -93,6 +93,8 @@ type Client struct {
 	MustRead bool
 	// Calm clients change no names.
 	Calm bool
+	// NoBigWrites leaves out the rare writes of 11 MiB.
+	NoBigWrites bool
 
 	root, shared *node
 	nodes        []*node // all ever made
@@ -347,3 +349,6 @@ func (c *Client) offset(size int64) int64 {
 	}
 	return c.rng.Int64N(size + 1)
 }
+
+// Reseed makes the client's next choices depend on seed, and not on how many it has made before.
+func (c *Client) Reseed(seed uint64) { c.rng = rand.New(rand.NewPCG(seed, uint64(c.id))) }

@@ -220,7 +220,7 @@ func (c *Client) writeAt(h *handle, off int64, p []byte) error {
 
 // bigWrite writes so much that it is stored before anybody asks.
 func (c *Client) bigWrite() error {
-	if c.big >= maxBig {
+	if c.big >= maxBig || c.NoBigWrites {
 		return nil
 	}
 	c.big++

@@ -1,0 +1,175 @@
+package chaos
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"path"
+	"slices"
+
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/store/volumes"
+	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/test/workload"
+)
+
+// Scripts write named files into the root, beside the clients' directories. Each is written once, with random content
+// of its own, so that it can be recognized in lost+found.
+
+// createFile writes a new file, and returns it open and unsynced.
+func (s *sim) createFile(name string, size int) (vfs.File, []byte, error) {
+	var seed [32]byte
+	copy(seed[:], name)
+	data := make([]byte, size)
+	_, _ = rand.NewChaCha8(seed).Read(data) // never fails
+	_, f, err := s.store.Local.Create(s.ctx, fsapi.Root, fsapi.RootIno, name, vfs.NewNode{Mode: 0o644}, vfs.OpenWrite)
+	if err != nil {
+		return nil, nil, err
+	}
+	if _, err := f.WriteAt(s.ctx, data, 0); err != nil {
+		return nil, nil, errors.Join(err, f.Close())
+	}
+	return f, data, nil
+}
+
+// writeFile writes and syncs the named file. If that succeeds, its content must never be lost.
+func (s *sim) writeFile() error {
+	name := s.args["file"]
+	f, data, err := s.createFile(name, s.args.number("size"))
+	if err != nil {
+		return s.unexcused(err)
+	}
+	err = f.Sync(s.ctx, false)
+	if err == nil && !s.proc.dead.Load() {
+		s.files[name] = data
+	}
+	return s.unexcused(errors.Join(err, f.Close()))
+}
+
+// writePair stores the named file together with a larger one, and deletes that. Their segment is then mostly dead, so
+// compaction will move a file that nobody has touched.
+func (s *sim) writePair() error {
+	name, size := s.args["file"], min(s.args.number("size"), 8<<10)
+	filler := name + ".filler"
+	f, _, err := s.createFile(filler, 20<<10)
+	if err != nil {
+		return s.unexcused(err)
+	}
+	kept, data, err := s.createFile(name, size)
+	if err != nil {
+		return s.unexcused(errors.Join(err, f.Close()))
+	}
+	err = s.syncfs()
+	if err := errors.Join(err, f.Close(), kept.Close()); err != nil || s.proc.dead.Load() {
+		return s.unexcused(err)
+	}
+	s.files[name] = data
+	if err := s.pack(); err != nil {
+		return err
+	}
+	return s.unexcused(s.store.Local.Unlink(s.ctx, fsapi.Root, fsapi.RootIno, filler))
+}
+
+func (s *sim) deleteFile() error {
+	name := s.args["file"]
+	if _, err := s.lookup(name); err != nil {
+		return volumes.IgnoreNotExist(err)
+	}
+	delete(s.files, name)
+	return s.unexcused(s.store.Local.Unlink(s.ctx, fsapi.Root, fsapi.RootIno, name))
+}
+
+// checkFile checks that a named file is at its path, with its content.
+func (s *sim) checkFile(name string) error {
+	ino, err := s.lookup(name)
+	if err != nil {
+		return fmt.Errorf("file %s: %w", name, err)
+	}
+	got, err := workload.ReadAll(s.ctx, s.store.Local, ino)
+	if err != nil {
+		return fmt.Errorf("file %s: %w", name, err)
+	}
+	if !bytes.Equal(got, s.files[name]) {
+		return fmt.Errorf("file %s has wrong content: %d bytes, and %d were written", name, len(got), len(s.files[name]))
+	}
+	return nil
+}
+
+// checkFiles checks the named files that the operator has not displaced.
+func (s *sim) checkFiles() error {
+	if s.operator.rewound && s.lacksDrive() {
+		return nil
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.files)) {
+		if s.operator.displaced[name] {
+			continue
+		}
+		if err := s.checkFile(name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// walkFiles calls fn for each regular file at or below a path, which need not exist.
+func (s *sim) walkFiles(name string, fn func(fsapi.Ino) error) error {
+	a, err := vfs.Walk(s.ctx, s.store.Local, fsapi.Root, path.Join("/", name), false)
+	switch {
+	case err != nil:
+		return volumes.IgnoreNotExist(err)
+	case a.Type == fsapi.TypeRegular:
+		return fn(a.Ino)
+	case a.Type != fsapi.TypeDirectory:
+		return nil
+	}
+	entries, err := workload.List(s.ctx, s.store.Local, a.Ino)
+	for _, e := range entries {
+		if err := s.walkFiles(path.Join(name, e.Name), fn); err != nil {
+			return err
+		}
+	}
+	return err
+}
+
+// eachExtent calls fn for the extents of the files at or below a path. seg is nil if the content is in the metadata.
+func (s *sim) eachExtent(name string, fn func(seg *fsapi.Segment)) error {
+	m := s.store.Meta
+	return s.walkFiles(name, func(ino fsapi.Ino) error {
+		var extents []fsapi.Extent
+		err := m.View(s.ctx, s.store.Volume, func(tx *meta.Tx) (err error) {
+			extents, err = tx.Extents(ino, 0, 1<<62, 1000)
+			return err
+		})
+		for _, e := range extents {
+			var seg fsapi.Segment
+			chunk, err := m.Chunk(s.ctx, s.store.Volume, e.Chunk)
+			if err == nil {
+				seg, err = m.Segment(s.ctx, chunk.Loc.Segment)
+			}
+			switch {
+			case errors.Is(err, fsapi.NotExist):
+				fn(nil)
+			case err != nil:
+				return err
+			default:
+				fn(&seg)
+			}
+		}
+		return err
+	})
+}
+
+// segmentsOfFile returns the segments of the files at or below a path, in the order of their content.
+func (s *sim) segmentsOfFile(name string) (list []fsapi.Segment, err error) {
+	seen := map[fsapi.SegmentID]bool{}
+	err = s.eachExtent(name, func(seg *fsapi.Segment) {
+		if seg != nil && !seen[seg.ID] {
+			seen[seg.ID] = true
+			list = append(list, *seg)
+		}
+	})
+	return list, err
+}

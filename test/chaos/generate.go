@@ -1,0 +1,160 @@
+package chaos
+
+import (
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+
+	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+func newRand(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 4)) }
+
+func pick[T any](r *rand.Rand, list ...T) T { return list[r.IntN(len(list))] }
+
+// generator draws a script. It never sees a store, so a change to the product cannot change the script of a seed.
+type generator struct {
+	rng      *rand.Rand
+	drives   []string
+	policies []string
+	files    int      // how many were written
+	faulty   []string // drives with a fault that no step has cleared
+	marks    []string
+	missing  string // the drive that the last recovery left out
+}
+
+// generate returns the script of a seed. A third of the stores keep their metadata in a bucket. For another third,
+// the last two fifths of the steps are an operator's mistakes.
+func generate(seed uint64, steps int) script {
+	r := newRand(seed)
+	warm := pick(r, 4, 4, 4, 4, 8, 8, 8, 16)
+	g := &generator{rng: r, drives: driveNames(warm), policies: policiesFor(warm)}
+	s := script{store: args{
+		"seed": fmt.Sprint(seed), "engine": "pebble", "warm": strconv.Itoa(warm), "copies": pick(r, g.policies...),
+		"cipher": pick(r, fsapi.CipherNone, fsapi.CipherAES256GCM, fsapi.CipherXChaCha20).String(),
+	}}
+	firstMistake := steps
+	switch seed % 3 {
+	case 0:
+		s.store["engine"] = "bucket"
+	case 1:
+		firstMistake = steps * 3 / 5
+	}
+	var ordinary, mistakes []operation
+	for _, o := range operations() {
+		if o.suits(s.store) {
+			ordinary = append(ordinary, slices.Repeat([]operation{o}, o.weight)...)
+			mistakes = append(mistakes, slices.Repeat([]operation{o}, o.mistakeWeight)...)
+		}
+	}
+	for i := range steps {
+		from := ordinary
+		if i >= firstMistake {
+			from = mistakes
+		}
+		o := pick(r, from...)
+		if i == firstMistake { // so that there is something to go back to
+			o, _ = operationNamed("mark")
+		}
+		s.steps = append(s.steps, g.step(o))
+	}
+	return s
+}
+
+func (g *generator) step(o operation) step {
+	a := args{}
+	if o.draw != nil {
+		a = o.draw(g)
+	}
+	a["seed"] = strconv.Itoa(g.rng.IntN(1_000_000))
+	if o.flags&killable != 0 && g.rng.IntN(16) == 0 {
+		a["kill"] = strconv.Itoa(1 + g.rng.IntN(5<<g.rng.IntN(8)))
+	}
+	if o.flags&runsTool != 0 && g.rng.IntN(4) == 0 {
+		a["kill"] = strconv.Itoa(1 + g.rng.IntN(600))
+	}
+	return step{o.name, a}
+}
+
+func (g *generator) newFile() args {
+	g.files++
+	size := 64 + g.rng.IntN(pick(g.rng, 2000, 40_000, 300_000, 300_000))
+	return args{"file": fmt.Sprint("f", g.files), "size": strconv.Itoa(size)}
+}
+
+func (g *generator) oldFile() args {
+	return args{"file": fmt.Sprint("f", 1+g.rng.IntN(max(g.files, 1)))}
+}
+
+// victim names a written file, a client's directory, or the whole volume.
+func (g *generator) victim() args {
+	return args{"file": pick(g.rng, g.oldFile()["file"], fmt.Sprint("c", g.rng.IntN(clientCount)), "/")}
+}
+
+func (g *generator) fileAndCopies() args {
+	return args{"file": g.victim()["file"], "copies": pick(g.rng, g.policies...)}
+}
+
+func (g *generator) name() args { return args{"name": pick(g.rng, "a", "b", "c")} }
+
+func (g *generator) driveFault() args {
+	name := pick(g.rng, g.drives...)
+	g.faulty = append(g.faulty, name)
+	return args{"drive": name, "kind": string(pick(g.rng, faultKinds...))}
+}
+
+func (g *generator) faultyDrive() args {
+	if len(g.faulty) == 0 {
+		return args{"drive": pick(g.rng, g.drives...)}
+	}
+	name := pick(g.rng, g.faulty...)
+	g.faulty = slices.DeleteFunc(g.faulty, func(other string) bool { return other == name })
+	return args{"drive": name}
+}
+
+func (g *generator) rot() args {
+	return args{"file": g.victim()["file"], "drive": pick(g.rng, g.drives...), "kind": pick(g.rng, "flip", "flip", "remove")}
+}
+
+func (g *generator) wipe() args {
+	return args{"drive": pick(g.rng, g.drives...), "kind": pick(g.rng, "replace", "retire")}
+}
+
+func (g *generator) driveState() args {
+	state := pick(g.rng, drive.Online, drive.Online, drive.Draining, drive.Draining, drive.Retired, drive.ReadOnly)
+	return args{"drive": pick(g.rng, g.drives...), "state": state.String()}
+}
+
+func (g *generator) duration() args {
+	return args{"seconds": strconv.Itoa(1 + g.rng.IntN(pick(g.rng, 100, 1200, 3600)))}
+}
+
+func (g *generator) job() args {
+	return args{"kind": pick(g.rng, upkeep.JobRebalance, upkeep.JobRebalance, "scrub:deep", "scrub:deep", "scrub:shallow",
+		upkeep.JobGC, upkeep.JobOrphans, upkeep.JobCompact, upkeep.JobDefrag, upkeep.JobDefrag, upkeep.JobRescue)}
+}
+
+func (g *generator) urgency() args { return args{"kind": pick(g.rng, "now", "now", "delayed")} }
+
+func (g *generator) newMark() args {
+	name := fmt.Sprint("m", len(g.marks)+1)
+	g.marks = append(g.marks, name)
+	return args{"name": name}
+}
+
+func (g *generator) oldMark() args {
+	return args{"name": pick(g.rng, g.marks...)}
+}
+
+func (g *generator) fileAndDrive() args {
+	a := g.newFile()
+	g.missing = pick(g.rng, g.drives[:8]...)
+	a["drive"], a["kind"] = g.missing, pick(g.rng, "current", "newest")
+	return a
+}
+
+func (g *generator) lastDrive() args { return args{"drive": cmp.Or(g.missing, g.drives[0])} }

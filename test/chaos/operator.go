@@ -1,0 +1,331 @@
+package chaos
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
+	"github.com/strakefs/strake/internal/store"
+	"github.com/strakefs/strake/internal/store/recovery"
+	"github.com/strakefs/strake/test/teststore"
+)
+
+// operatorState is what the operator's mistakes have done to the store.
+type operatorState struct {
+	// rewound says that metadata may have been replaced by an older one. From then on only the named files are modelled.
+	rewound bool
+	rewinds int
+	marks   map[string]mark
+	// displaced has the named files that are not at their paths. checkRecoverable looks for them.
+	displaced map[string]bool
+	// inMetadata has the named files whose content was partly inline or in the journal when they were last at their paths.
+	inMetadata map[string]bool
+	// undoRestores has the files that an undo must put back at their paths; nil: it may be refused.
+	undoRestores []string
+}
+
+// mark is a moment to which the operator may go back.
+type mark struct {
+	time    time.Time
+	image   *osfstest.Mem // of the system disk, taken while the server ran
+	files   []string      // at their paths
+	rewinds int           // before it
+}
+
+// placedFiles returns the named files that are at their paths.
+func (s *sim) placedFiles() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(s.files)), func(name string) bool { return s.operator.displaced[name] })
+}
+
+func (s *sim) mark() error {
+	if err := s.syncMeta(); err != nil {
+		return err
+	}
+	time.Sleep(time.Second)
+	s.operator.marks[s.args["name"]] = mark{time.Now(), cloneDisk(s.disks.system), s.placedFiles(), s.operator.rewinds}
+	time.Sleep(time.Second)
+	return s.unexcused(s.store.Backups.Flush(s.ctx))
+}
+
+// lacksDrive reports whether a drive is left out, or waits to be taken over.
+func (s *sim) lacksDrive() bool {
+	return slices.ContainsFunc(s.liveDrives(), func(d *simDrive) bool {
+		return !d.responds() || s.store.Drives.Guard.Preserved(d.id) || s.stateOf(d) == drive.Offline || s.stateOf(d) == drive.Retired
+	})
+}
+
+// beginRewind precedes each mistake. Before the first, the store gets time to repair itself, so that any loss is due
+// to the mistakes alone.
+func (s *sim) beginRewind() error {
+	op := &s.operator
+	if !op.rewound {
+		if err := inOrder(s.clearAllFaults, s.syncfs, s.repairEverything, s.verify, s.closeFiles); err != nil {
+			return err
+		}
+		op.rewound, op.inMetadata = true, map[string]bool{}
+		s.clients, s.snapshots, s.copies = nil, nil, nil
+	}
+	return s.noteFilesInMetadata()
+}
+
+func (s *sim) noteFilesInMetadata() error {
+	for _, name := range s.placedFiles() {
+		delete(s.operator.inMetadata, name)
+		err := s.eachExtent(name, func(seg *fsapi.Segment) {
+			if seg == nil {
+				s.operator.inMetadata[name] = true
+			}
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// giveUpUndo is called when a further restore replaces the one that could be undone. An undo reaches back only one
+// restore, so content that only the metadata before that had is no longer promised.
+func (s *sim) giveUpUndo() {
+	op := &s.operator
+	op.undoRestores = nil
+	maps.DeleteFunc(s.files, func(name string, _ []byte) bool { return op.displaced[name] && op.inMetadata[name] })
+}
+
+// endRewind starts the server on the replaced metadata. The required files must be at their paths, and so must be
+// intact any others that appear to be.
+func (s *sim) endRewind(required []string) error {
+	s.operator.rewinds++
+	if err := s.start(); err != nil {
+		return err
+	}
+	for name, data := range s.files {
+		a, err := s.store.Local.Lookup(s.ctx, fsapi.Root, fsapi.RootIno, name)
+		present := err == nil && a.Size == int64(len(data))
+		s.operator.displaced[name] = !present && !slices.Contains(required, name)
+	}
+	return s.checkFiles()
+}
+
+func (s *sim) logEvent(e api.FsckEvent) error {
+	if e.Problem != "" {
+		s.logf("the tool reports: %s", e.Problem)
+	}
+	return nil
+}
+
+// runTool runs an offline tool. If the step kills it, the operator runs it again.
+func (s *sim) runTool(tool func(store.Options) error) error {
+	if calls := s.args.number("kill"); calls > 0 {
+		o := s.launch()
+		kill := s.armKill(calls)
+		err := tool(o)
+		finished := !s.proc.dead.Load()
+		kill()
+		if finished {
+			return err
+		}
+	}
+	return tool(s.launch())
+}
+
+// rebuild removes the metadata, and runs 'strake fsck --rebuild' with the drives that respond.
+func (s *sim) rebuild() error {
+	if err := s.disks.system.RemoveAll(metaDir); err != nil {
+		return err
+	}
+	req := recovery.RebuildRequest{Notify: func(text string) { s.log.Info(text) }}
+	for _, d := range s.liveDrives() {
+		if d.responds() {
+			req.From = append(req.From, d.where)
+		}
+	}
+	return s.runTool(func(o store.Options) error {
+		if osfs.Exists(s.disks.system, metaDir) { // the next start must finish what the killed tool has committed
+			return nil
+		}
+		req.Machine = o.Machine
+		return recovery.Rebuild(s.ctx, teststore.Opener(o), o.Config, req, s.logEvent)
+	})
+}
+
+// metaRestore stops the server, and runs 'strake meta restore'. If that refuses, it starts the server again, in which
+// nothing may have changed.
+func (s *sim) metaRestore(req recovery.RestoreRequest) (refusal, err error) {
+	if err := inOrder(s.beginRewind, s.stop); err != nil {
+		return nil, err
+	}
+	err = s.runTool(func(o store.Options) error {
+		req.Machine = o.Machine
+		_, err := recovery.MetaRestore(s.ctx, teststore.Opener(o), o.Config, req, s.logEvent)
+		return err
+	})
+	if kind := fsapi.KindOf(err); kind == fsapi.NotExist || kind == fsapi.Conflict {
+		s.logf("refused: %v", err)
+		return err, inOrder(s.start, s.checkFiles)
+	}
+	return nil, err
+}
+
+// loseMetadata deletes the metadata after a clean stop. The drives have all of it, so nothing may be lost.
+func (s *sim) loseMetadata() error {
+	if s.operator.rewound && s.lacksDrive() {
+		return nil
+	}
+	return inOrder(s.clearAllFaults, s.syncfs, s.closeFiles, s.stop, s.rebuild, s.start, s.verify, s.reattachClients)
+}
+
+// crashAndLoseMetadata loses the metadata just after the named file was written, before the drives have its name.
+func (s *sim) crashAndLoseMetadata() error { return s.crashAndRebuild(nil) }
+
+// recoverWithout is crashAndLoseMetadata with the named drive left out. With kind=newest, that drive alone has the last metadata.
+func (s *sim) recoverWithout() error {
+	d, err := s.namedDrive()
+	if err != nil {
+		return err
+	}
+	return s.crashAndRebuild(d)
+}
+
+func (s *sim) crashAndRebuild(without *simDrive) error {
+	if err := s.beginRewind(); err != nil || s.lacksDrive() {
+		return err
+	}
+	if err := s.store.Backups.Flush(s.ctx); err != nil {
+		return err
+	}
+	backedUp, late, newest := s.placedFiles(), s.args["file"], s.args["kind"] == "newest"
+	for _, d := range s.drives {
+		d.dropsBackups.Store(newest && d != without)
+	}
+	if err := inOrder(s.writeFile, s.noteFilesInMetadata); err != nil {
+		return err
+	}
+	if s.operator.inMetadata[late] { // it is lost with the disk of the metadata
+		delete(s.files, late)
+	}
+	if newest {
+		_ = s.store.Backups.Flush(s.ctx) // it fails on all other drives
+	}
+	s.armKill(1)()
+	for _, d := range s.drives {
+		d.dropsBackups.Store(false)
+	}
+	if without != nil {
+		without.setFault(offline, nil)
+	}
+	s.giveUpUndo()
+	if err := s.rebuild(); err != nil {
+		return err
+	}
+	return s.endRewind(backedUp)
+}
+
+// restoreImage puts back the system disk as it was at a mark, like a snapshot of a virtual machine. The drives stay as they are.
+func (s *sim) restoreImage() error {
+	m, ok := s.operator.marks[s.args["name"]]
+	if !ok {
+		return nil
+	}
+	if err := inOrder(s.beginRewind, s.stop); err != nil {
+		return err
+	}
+	s.disks.system = m.image
+	s.giveUpUndo()
+	var required []string
+	if m.rewinds == s.operator.rewinds {
+		required = m.files
+	}
+	if err := s.endRewind(required); err != nil {
+		return err
+	}
+	s.giveUpUndo() // the newer metadata went with the disk
+	return nil
+}
+
+// rollBack restores the metadata as of a mark.
+func (s *sim) rollBack() error {
+	m, ok := s.operator.marks[s.args["name"]]
+	if !ok {
+		return nil
+	}
+	if refusal, err := s.metaRestore(recovery.RestoreRequest{At: m.time}); refusal != nil || err != nil {
+		return err
+	}
+	s.giveUpUndo()
+	s.operator.undoRestores = s.placedFiles()
+	if m.rewinds != s.operator.rewinds { // the mark may belong to an abandoned history
+		return s.endRewind(nil)
+	}
+	return s.endRewind(m.files)
+}
+
+// undo takes back the last restore, which may be an undo.
+func (s *sim) undo() error {
+	required := s.operator.undoRestores
+	refusal, err := s.metaRestore(recovery.RestoreRequest{Undo: true})
+	switch {
+	case err != nil:
+		return err
+	case refusal != nil && required != nil:
+		return fmt.Errorf("the undo was refused: %w", refusal)
+	case refusal != nil:
+		return nil
+	}
+	s.operator.undoRestores = s.placedFiles()
+	return s.endRewind(required)
+}
+
+// returnDrives connects the drives that a recovery has left out.
+func (s *sim) returnDrives() error {
+	if err := s.clearAllFaults(); err != nil {
+		return err
+	}
+	s.upkeepFor(5 * time.Minute)
+	return inOrder(s.awaitIdle, s.checkFiles)
+}
+
+// takeOverDrive runs 'strake drive set --take-over' without saving the drive's other history first.
+func (s *sim) takeOverDrive() error {
+	d, err := s.namedDrive()
+	if err != nil {
+		return err
+	}
+	return s.takeOver(d)
+}
+
+func (s *sim) takeOver(d *simDrive) (err error) {
+	if d.fault() != healthy {
+		return nil
+	}
+	if s.store.Drives.Recorded(d.id) {
+		err = s.store.DriveManager.Change(s.ctx, d.id, api.DriveSet{TakeOver: true})
+	} else { // it was added after the metadata that the store has now
+		_, err = s.store.DriveManager.Add(s.ctx, api.DriveAdd{Name: d.name, Path: d.where, Tier: d.tier(), TakeOver: true})
+	}
+	if err := s.unexcused(err); err != nil {
+		return err
+	}
+	return s.awaitIdle()
+}
+
+// overrideHold takes the drives over for a server that has found them newer than its metadata.
+func (s *sim) overrideHold() error {
+	guard := s.store.Drives.Guard
+	s.logf("the operator overrides the hold")
+	if err := guard.SetHeld(s.ctx, guard.Hold().Drives[0].ID, api.DriveSet{TakeOver: true}); err != nil {
+		return err
+	}
+	if err := inOrder(s.stop, s.open); err != nil {
+		return err
+	}
+	if hold := s.store.Drives.Guard.Hold(); hold != nil {
+		return fmt.Errorf("the server is still read-only after --take-over: %s", hold.Cause())
+	}
+	return nil
+}
