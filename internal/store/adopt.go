@@ -22,7 +22,7 @@ func (n *Store) beginRun(ctx context.Context) {
 	if err != nil || n.HasVoters() && len(t.Starts) > 1 { // a failover must not be delayed
 		return
 	}
-	awaited := func(d drive.Drive) bool { return t.Awaits(d.Info().ID) }
+	awaited := func(d drive.Drive) bool { return t.Awaits(d.Info().ID) && n.Drives.Set.State(d.Info().ID).Readable() }
 	if !slices.ContainsFunc(n.Drives.Guard.Claimed(), awaited) {
 		return
 	}

@@ -52,7 +52,7 @@ var guards = map[string][]guard{
 		{"files lack its chunks", "case «c.IsNeeded()»", false, "TestLackedChunksAreAdopted"},
 		{"their drive may return", "«c.AwaitsDrive()»", false, "TestOrphanWaitsForTheOtherCopyOfItsChunks"},
 		{"adopted in part", "wasDead || «left == 0»", true, "TestRollbackQuarantinesNewerContent"},
-		{"disk image", "case «s.fromImage[restart]»", false, "TestDiskImageIsToldFromCrash"},
+		{"disk image", "case «s.fromImage[restart.Number]»", false, "TestDiskImageIsToldFromCrash"},
 		{"another store's", "if «o.isForeign(why)»", false, "TestForeignSegmentsStay"},
 		{"another store's shard", "case «inherited»", false, "TestSingleShardsStay"},
 		{"more shards elsewhere", "«len(s.unlisted) == 0»", true, "TestOrphanShardsAreKept"},

@@ -49,6 +49,8 @@ type Quarantine struct {
 	Restart uint64 `json:"restart,omitempty"`
 	// Bytes is the space on each drive that no file uses.
 	Bytes map[fsapi.DriveID]int64 `json:"bytes,omitempty"`
+	// Examined is set once its directory has shown that no file lacks its chunks.
+	Examined bool `json:"examined,omitempty"`
 	// Damaged is set if no copy has a readable directory, and Salvaged once the readable frames are in lost+found.
 	Damaged  bool `json:"damaged,omitempty"`
 	Salvaged bool `json:"salvaged,omitempty"`

@@ -130,7 +130,7 @@ func (vs *Table) EnsureKeySpace(ctx context.Context) error {
 		return err
 	}
 	return fsapi.Errorf(fsapi.NoSpace,
-		"the keyring is full with the keys of %d volumes: make the volume in another group, or delete some. A deleted volume counts until backup.keep (%v) has passed",
+		"the keyring is full with the keys of %d volumes: make the volume in another group, or delete some. A deleted volume counts until backup.keep (%v) has passed, and while a rollback can be undone",
 		len(vs.o.Keys.Volumes()), vs.o.Config.Backup.Keep)
 }
 
@@ -147,6 +147,9 @@ func (vs *Table) expiredVolumes(ctx context.Context) ([]fsapi.VolumeID, error) {
 		return true
 	})
 	if err != nil || len(ids) == 0 {
+		return nil, err
+	}
+	if t, err := vs.o.Meta.Timeline(ctx); err != nil || t.Hold.Active() { // an undo may bring the volumes back
 		return nil, err
 	}
 	recs, err := vs.o.Meta.Volumes(ctx)

@@ -24,6 +24,7 @@ import (
 type Meta interface {
 	Chunk(ctx context.Context, vol fsapi.VolumeID, id fsapi.ChunkID) (fsapi.Chunk, error)
 	Segment(ctx context.Context, id fsapi.SegmentID) (fsapi.Segment, error)
+	Volume(ctx context.Context, id fsapi.VolumeID) (meta.Volume, error)
 	VolumePolicy(ctx context.Context, id fsapi.VolumeID) (policy.Policy, error)
 	ChangeSegment(ctx context.Context, id fsapi.SegmentID, fn func(seg *fsapi.Segment) error) (fsapi.Segment, error)
 	Relocate(ctx context.Context, vol fsapi.VolumeID, segs []fsapi.Segment, moves []fsapi.ChunkMove) (int, error)
@@ -211,7 +212,7 @@ func (a *Adopter) Examine(ctx context.Context, parts Parts) (*Candidate, error) 
 	return c, a.compare(ctx, c)
 }
 
-// ExamineRecorded is Examine for a segment that has been adopted in part.
+// ExamineRecorded is Examine for a segment that has a record, and frames to which no chunk points.
 func (a *Adopter) ExamineRecorded(ctx context.Context, rec *fsapi.Segment) (*Candidate, error) {
 	r, err := a.o.Store.Open(ctx, rec)
 	if err != nil {
@@ -279,7 +280,7 @@ func (a *Adopter) presenceOf(ctx context.Context, id fsapi.SegmentID) (presence,
 	existing, _, outage := a.existingCopies(ctx, &rec)
 	exists := tolerance.Readable(existing, nil)
 	switch {
-	case outage, exists && !IsPermanent(openErr):
+	case outage, exists && mayRecover(openErr):
 		return unreachable, ctx.Err()
 	case exists:
 		a.o.OnDamage(fmt.Errorf("segment %v does not open: its chunks are read from newer segments where these have them: %w", id, openErr))
@@ -295,11 +296,11 @@ var ErrKeyDestroyed = fsapi.Errorf(fsapi.NotExist, "its key was destroyed after 
 // histories may use one key version for different keys, so only a frame that opens is proof.
 func (a *Adopter) CheckKey(ctx context.Context, c *Candidate) (err error) {
 	h := c.reader.Header()
-	if _, err := a.o.Meta.VolumePolicy(ctx, h.Volume); err != nil {
+	if err := a.checkVolume(ctx, h.Volume); err != nil {
 		return err
 	}
 	for _, e := range c.reader.Directory() {
-		if _, err = c.reader.ReadFrame(ctx, e); !errors.Is(err, fsapi.Corrupt) {
+		if _, err = c.reader.ReadFrame(ctx, e); fsapi.FailureOf(err) != fsapi.FailureCorrupt {
 			break
 		}
 	}
@@ -310,6 +311,15 @@ func (a *Adopter) CheckKey(ctx context.Context, c *Candidate) (err error) {
 		return ErrKeyDestroyed
 	}
 	return fsapi.Errorf(fsapi.NotExist, "%v", err) // ErrNoKey is of the kind fsapi.IO, but a retry cannot help here
+}
+
+// checkVolume returns fsapi.NotExist for a volume that is unknown or being deleted.
+func (a *Adopter) checkVolume(ctx context.Context, id fsapi.VolumeID) error {
+	v, err := a.o.Meta.Volume(ctx, id)
+	if errors.Is(err, fsapi.NotExist) || err == nil && v.Deleting {
+		return fsapi.Errorf(fsapi.NotExist, "its volume, number %d, does not exist in this metadata", id)
+	}
+	return err
 }
 
 // Adopt records a segment, and points the chunks that files lack to it. With newFiles, the unknown chunks go to lost+found,

@@ -205,13 +205,18 @@ func (f Parts) open(ctx context.Context, s *blob.Store, copies []foundCopy) (*bl
 // IsPermanent reports whether a retry would meet the read error err again. A joined error has the kind of its first part, so
 // a damaged replica would hide that another one was merely unreachable.
 func IsPermanent(err error) bool {
-	kind := fsapi.KindOf(err)
-	return err != nil && (kind == fsapi.Corrupt || kind == fsapi.NotExist) && !anyInaccessible(err)
+	for e := err; e != nil; e = errors.Unwrap(e) {
+		if joined, ok := e.(interface{ Unwrap() []error }); ok && slices.ContainsFunc(joined.Unwrap(), hidesOutage) {
+			return false
+		}
+	}
+	return fsapi.IsDamage(err)
 }
 
-func anyInaccessible(err error) bool {
-	if joined, ok := err.(interface{ Unwrap() []error }); ok {
-		return slices.ContainsFunc(joined.Unwrap(), anyInaccessible)
-	}
-	return err != nil && (fsapi.IsInaccessible(err) || anyInaccessible(errors.Unwrap(err)))
+// hidesOutage reports whether a part of a joined error is, or has, a failure that says nothing about the data.
+func hidesOutage(err error) bool {
+	return fsapi.FailureOf(err) != fsapi.FailureNone && !IsPermanent(err)
 }
+
+// mayRecover reports whether data may be intact despite a read error. A disk that has dropped out fails like a bad sector.
+func mayRecover(err error) bool { return !IsPermanent(err) || fsapi.IsMediaError(err) }

@@ -21,7 +21,7 @@ func (a *Adopter) Salvage(ctx context.Context, parts Parts, newFiles bool) (summ
 		return nil
 	}
 	noteOutage := func(err error) {
-		if !IsPermanent(err) {
+		if mayRecover(err) {
 			failed = errors.Join(failed, err)
 		}
 	}
@@ -92,6 +92,9 @@ func (s *salvager) take(ctx context.Context, r *blob.SegmentReader) error {
 
 func (s *salvager) add(ctx context.Context, e blob.DirEntry, from fsapi.Location, data []byte) error {
 	if s.batch == nil {
+		if err := s.a.checkVolume(ctx, s.vol); err != nil {
+			return err
+		}
 		p, err := s.a.o.Meta.VolumePolicy(ctx, s.vol)
 		if err != nil {
 			return err

@@ -16,8 +16,8 @@ import (
 )
 
 // The orphan sweep compares the drives with the metadata. It first lists all drives, and then decides about each segment
-// with all its parts in view: stray.go about those that have a record, and orphanfate.go about the others. Its memory grows
-// with the differences, not with the store.
+// with all its parts in view: stray.go about those that have a record, and orphanfate.go about the others. Except after a
+// rewind, its memory grows with the differences, not with the store.
 
 // OrphanReport is the result of SweepOrphans. Its counts are of blobs, unless they say otherwise.
 type OrphanReport struct {
@@ -72,6 +72,7 @@ type orphanSweep struct {
 	unlisted []fsapi.DriveID                 // drives of the store that may have more
 	orphans  map[fsapi.SegmentID]adopt.Parts // of segments without a record
 	strays   map[fsapi.SegmentID]adopt.Parts // that their segment's record does not list
+	present  map[fsapi.SegmentID]bool        // all that were found; nil unless a drive may be newer than the metadata
 
 	hadOtherOwner map[fsapi.DriveID]bool // answers of Options.HadOtherOwner
 	unreadable    []adopt.Parts          // to be deleted if a full metadata scan allows it
@@ -144,15 +145,19 @@ func (s *orphanSweep) listAndDecide(ctx context.Context) (err error) {
 	if err := s.o.Meta.Quarantined(ctx, func(id fsapi.SegmentID, _ meta.Quarantine) { quarantined = append(quarantined, id) }); err != nil {
 		return err
 	}
+	if slices.ContainsFunc(s.o.Drives.All(), func(d drive.Drive) bool { return s.timeline.Awaits(d.Info().ID) }) {
+		s.present = map[fsapi.SegmentID]bool{}
+	}
 	driveErr, err := s.listDrives(ctx)
 	if err != nil {
 		return err
 	}
-	s.rewound = slices.ContainsFunc(s.listed, s.timeline.Awaits)
+	s.rewound = s.present != nil && slices.ContainsFunc(s.listed, s.timeline.Awaits)
 	for _, step := range []func(context.Context) error{
 		s.endHoldIfDue,
 		s.decideStrays, // first: whether a file lacks a chunk depends on them
 		s.decideOrphans,
+		s.adoptDeadFrames,
 		func(ctx context.Context) error { return s.reviewQuarantined(ctx, quarantined) },
 		s.boundCrashLeftovers,
 		s.deleteUnreadable,
@@ -230,6 +235,9 @@ func (s *orphanSweep) comparePage(ctx context.Context, d drive.Drive, page []dri
 			}
 			continue
 		}
+		if s.present != nil {
+			s.present[p.Segment] = true
+		}
 		seg, err := s.o.Meta.Segment(ctx, p.Segment)
 		switch {
 		case errors.Is(err, fsapi.NotExist):
@@ -266,10 +274,13 @@ func sortedIDs(m map[fsapi.SegmentID]adopt.Parts) []fsapi.SegmentID {
 	return slices.SortedFunc(maps.Keys(m), compareIDs)
 }
 
+// maxTombstones bounds the tombstones that wait for a drive (D20). Without them, its dead segments are quarantined.
+const maxTombstones = 1 << 20
+
 // dropTombstones deletes the tombstones that every drive has confirmed. One that is unreachable may still have any of
 // these segments, even if no record has listed it there for a long time.
 func (s *orphanSweep) dropTombstones(ctx context.Context, ids []fsapi.SegmentID) error {
-	if s.adoptOnly || len(s.unlisted) > 0 {
+	if s.adoptOnly || len(s.unlisted) > 0 && len(ids) <= maxTombstones {
 		return nil
 	}
 	return s.o.Meta.DeleteSegmentTombstones(ctx, slices.DeleteFunc(ids, func(id fsapi.SegmentID) bool { return s.orphans[id] != nil }))

@@ -72,8 +72,10 @@ func (s *orphanSweep) loadOrphan(ctx context.Context, parts adopt.Parts) (o *orp
 func (s *orphanSweep) decideOrphans(ctx context.Context) error {
 	s.fromImage = map[uint64]bool{}
 	for id := range s.orphans {
-		if restart, ahead, known := s.restartAfter(id); known && ahead {
-			s.fromImage[restart] = true
+		restart, found := s.restartAfter(id)
+		// No crash loses a durable batch. A start that lacks one was from a disk image or a clone.
+		if ahead, known := blob.BatchesAhead(id, restart.Seq); found && known && ahead > 0 {
+			s.fromImage[restart.Number] = true
 		}
 	}
 	for i, id := range sortedIDs(s.orphans) {
@@ -132,29 +134,28 @@ func (s *orphanSweep) explain(parts adopt.Parts) meta.Quarantine {
 		}
 		return q
 	}
-	switch restart, _, known := s.restartAfter(parts.ID()); {
-	case !known:
-	case s.fromImage[restart]:
+	restart, found := s.restartAfter(parts.ID())
+	_, nearItsEnd := blob.BatchesAhead(parts.ID(), restart.Seq)
+	switch {
+	case !found:
+	case s.fromImage[restart.Number]:
 		q.Cause = meta.CauseNewer
-	default:
-		q.Cause, q.Restart = meta.CauseCrash, restart
+	case nearItsEnd:
+		q.Cause, q.Restart = meta.CauseCrash, restart.Number
 	}
 	return q
 }
 
-// restartAfter returns the number of the start that followed the run in which a segment was written. ahead means that the
-// segment's writer had durable batches which that start did not find. No crash loses those, so the start was from a disk image
-// or a clone.
-func (s *orphanSweep) restartAfter(id fsapi.SegmentID) (restart uint64, ahead, known bool) {
+// restartAfter returns the start that followed the run in which a segment was written.
+func (s *orphanSweep) restartAfter(id fsapi.SegmentID) (restart meta.Start, found bool) {
 	written, starts := blob.SegmentTime(id), s.timeline.Starts
+	precedes := func(start meta.Start) bool { return written.Before(start.Time.Truncate(time.Millisecond)) }
 	for i := len(starts) - 1; i > 0; i-- {
-		began, next := starts[i-1], starts[i]
-		if !written.Before(began.Time.Truncate(time.Millisecond)) {
-			batches, known := blob.BatchesAhead(id, next.Seq)
-			return next.Number, batches > 0, known && written.Before(next.Time.Truncate(time.Millisecond))
+		if !precedes(starts[i-1]) {
+			return starts[i], precedes(starts[i])
 		}
 	}
-	return 0, false, false
+	return meta.Start{}, false
 }
 
 // needsAnotherLook reports whether a quarantined segment is worth opening again.
@@ -162,7 +163,7 @@ func (s *orphanSweep) needsAnotherLook(q *meta.Quarantine) bool {
 	switch {
 	case q.Cause == meta.CauseForeign:
 		return false
-	case s.wantsNewFiles(q), q.Damaged: // what has failed may work now
+	case s.wantsNewFiles(q), q.Damaged, !q.Examined: // what has failed may work now
 		return true
 	}
 	return s.rewound || s.request.SkipDelay // files may lack other chunks now
@@ -197,7 +198,7 @@ func (s *orphanSweep) examine(ctx context.Context, o *orphan, mayDelete bool) er
 	}
 	s.report.Quarantined += len(o.parts)
 	q := o.quarantine
-	if q.Damaged = false; q.Cause == meta.CauseNewer { // the store has all its chunks
+	if q.Examined, q.Damaged = true, false; q.Cause == meta.CauseNewer { // the store has all its chunks
 		q.Cause = meta.CauseUnknown
 	}
 	return s.putQuarantine(ctx, o, q)
@@ -243,7 +244,7 @@ func (s *orphanSweep) adoptSegment(ctx context.Context, o *orphan, c *adopt.Cand
 
 // notAdopted reports why a segment stays in quarantine although it is wanted. It returns only the error of ctx.
 func (s *orphanSweep) notAdopted(ctx context.Context, o *orphan, why error) error {
-	if ctx.Err() != nil || errors.Is(why, adopt.ErrKeyDestroyed) { // the owner wanted that content gone
+	if ctx.Err() != nil {
 		return ctxErr(ctx)
 	}
 	if isTransient(why) {
@@ -253,7 +254,8 @@ func (s *orphanSweep) notAdopted(ctx context.Context, o *orphan, why error) erro
 	if s.request.Quarantine == RestoreQuarantine {
 		s.report.Skipped = append(s.report.Skipped, SkippedItem{Segment: o.id, Err: why})
 	}
-	if !o.seenBefore || isTransient(why) {
+	wantedGone := errors.Is(why, adopt.ErrKeyDestroyed)
+	if !o.seenBefore && !wantedGone || isTransient(why) {
 		s.problem(unknownSegmentText(o.id, why))
 	}
 	return nil
@@ -262,7 +264,7 @@ func (s *orphanSweep) notAdopted(ctx context.Context, o *orphan, why error) erro
 // isTransient reports whether an adoption that has failed may succeed soon without anybody's help.
 func isTransient(err error) bool {
 	switch fsapi.KindOf(err) {
-	case fsapi.ReadOnly, fsapi.NotDir, fsapi.Quota, fsapi.NotSupported, fsapi.Precondition:
+	case fsapi.ReadOnly, fsapi.NotDir, fsapi.Quota, fsapi.NotSupported, fsapi.Precondition, fsapi.Archived:
 		return false
 	}
 	return !adopt.IsPermanent(err) && !errors.Is(err, blob.ErrNoKey)
@@ -309,7 +311,7 @@ func (s *orphanSweep) decideUnopened(ctx context.Context, o *orphan, mayDelete b
 // alone cannot tell if it is unencrypted, or if its other shards are on that store's other drives.
 func (s *orphanSweep) isInherited(ctx context.Context, o *orphan, why error) (bool, error) {
 	ambiguous := errors.Is(why, blob.ErrMaybeForeign) || errors.Is(why, adopt.ErrTooFewShards)
-	if !ambiguous || !adopt.IsPermanent(why) || o.dead || o.quarantine.Cause == meta.CauseCrash || s.o.HadOtherOwner == nil {
+	if !ambiguous || !adopt.IsPermanent(why) || o.dead || s.o.HadOtherOwner == nil {
 		return false, nil
 	}
 	for _, p := range o.parts {

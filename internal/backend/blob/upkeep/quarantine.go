@@ -210,7 +210,7 @@ func (gc *collector) quarantineIfHeld(ctx context.Context, s *fsapi.Segment) (he
 		if err != nil || !t.Hold.Covers(s.ID) {
 			return false, err
 		}
-		q = meta.Quarantine{Cause: meta.CauseRollback, Since: t.Hold.Since}
+		q = meta.Quarantine{Cause: meta.CauseRollback, Since: t.Hold.Since, Examined: true}
 	}
 	q.Bytes = DriveBytes{}
 	for _, p := range blob.PartsOf(s.Size, s.Copies...) {

@@ -182,6 +182,61 @@ func TestLackedChunksAreAdopted(t *testing.T) {
 	}
 }
 
+// A rollback has recorded the successor of a compacted segment, but a file that it has brought back points to the old one.
+func TestDeadFramesAreAdopted(t *testing.T) {
+	r := newRig(t, 1)
+	_, err := r.meta.Relocate(t.Context(), r.vol.ID, []fsapi.Segment{r.movedUnrecorded(random(1, 4096))}, nil)
+	r.must(err)
+	r.rewind(meta.Rewind{Rollback: true, Hold: true})
+	r.sweep()
+	r.check()
+}
+
+// An outage during the first look at a segment does not put off its adoption until the quarantine ends.
+func TestUnexaminedOrphanIsTriedAgain(t *testing.T) {
+	r := newRig(t, 1)
+	r.movedUnrecorded(random(1, 4096))
+	r.open()
+	r.drives[0].Fail = func(op, _ string) error {
+		if op == "ReadAt" {
+			return fsapi.TimedOut
+		}
+		return nil
+	}
+	r.sweep()
+	r.drives[0].Fail = nil
+	r.sweep()
+	r.check()
+}
+
+// Content whose volume is gone stays in quarantine, and is not recorded again by each sweep.
+func TestNewerFilesOfAMissingVolume(t *testing.T) {
+	r := newRig(t, 1)
+	s := r.unrecorded(random(1, 60_000))
+	r.must(r.meta.DeleteVolume(t.Context(), r.vol.ID))
+	r.rewind(meta.Rewind{})
+	rep := r.sweep()
+	if _, err := r.meta.Segment(t.Context(), s.ID); !errors.Is(err, fsapi.NotExist) || rep.Unfinished {
+		t.Errorf("its record: %v; %+v", err, rep)
+	}
+	r.wantQuarantine(meta.CauseNewer)
+}
+
+// D22: quarantined data keeps its key, also while its drive is unreachable.
+func TestQuarantineKeepsKeys(t *testing.T) {
+	r := keyed(t, 1)
+	r.unrecorded(random(1, 60_000))
+	r.open()
+	r.sweep()
+	r.rotate()
+	for _, state := range []drive.State{drive.Online, drive.Offline} {
+		r.must(r.set.SetState(1, state))
+		if r.must(r.up.Reencrypt(t.Context(), true)); len(r.versions()) != 2 {
+			t.Errorf("with the drive %v, the keys are %v", state, r.versions())
+		}
+	}
+}
+
 // An outage is no loss: the orphan stays, and the file keeps its location.
 func TestOrphanWaitsForTheOtherCopyOfItsChunks(t *testing.T) {
 	r, data := newRig(t, 1), random(1, 20_000)
@@ -361,10 +416,13 @@ func TestForeignSegmentsStay(t *testing.T) {
 func TestSingleShardsStay(t *testing.T) {
 	for _, takenOver := range []bool{false, true} {
 		r, data := copiesRig(t, "warm:2+1", map[string]int{"warm": 3}), random(1, 60_000)
+		if takenOver { // by its id, it then looks like the leftover of a crash
+			r.startAt(1)
+		}
 		r.unrecorded(data)
 		r.drives[2].Clear()
 		plug := r.unplug(r.drives[1])
-		r.rewind(meta.Rewind{Rollback: true})
+		r.startAt(1)
 		if takenOver {
 			r.up.SetTakenOver()
 			r.gc(upkeep.GCOptions{Quarantine: upkeep.ReleaseQuarantine})

@@ -578,8 +578,8 @@ func (re *reencryptor) countSegmentUse(ctx context.Context, vol fsapi.VolumeID, 
 	}
 }
 
-// countOrphanUse counts unrecorded segments, quarantined ones included (D22). Missing drives can be ignored, since no recorded
-// data depends on their orphans.
+// countOrphanUse counts unrecorded segments, quarantined ones included (D22). A missing drive counts only if it has
+// quarantined ones: no recorded data depends on its other orphans.
 func (re *reencryptor) countOrphanUse(ctx context.Context, vol fsapi.VolumeID, v fsapi.KeyVersion, k *OldKeyUse) error {
 	orphans := int64(0)
 	err := re.collector.eachOwnOrphan(ctx, func(int) {}, func(_ adopt.Parts, r *blob.SegmentReader, err error) {
@@ -596,5 +596,12 @@ func (re *reencryptor) countOrphanUse(ctx context.Context, vol fsapi.VolumeID, v
 	k.Dead += orphans
 	use, err := re.collector.QuarantineUse(ctx)
 	k.Quarantine = !use.HoldUntil.IsZero() || orphans > 0 && len(use.Groups) > 0
+	for _, g := range use.Groups {
+		for id := range g.Bytes {
+			if g.Cause != meta.CauseForeign && !re.o.Drives.State(id).Readable() { // their keys are unknown
+				k.Quarantine = true
+			}
+		}
+	}
 	return err
 }

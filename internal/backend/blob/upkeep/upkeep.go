@@ -47,6 +47,7 @@ type Meta interface {
 	Chunk(ctx context.Context, vol fsapi.VolumeID, id fsapi.ChunkID) (fsapi.Chunk, error)
 	Segment(ctx context.Context, id fsapi.SegmentID) (fsapi.Segment, error)
 	Segments(ctx context.Context, after fsapi.SegmentID, fn func(meta.SegmentUse) bool) error
+	Volume(ctx context.Context, id fsapi.VolumeID) (meta.Volume, error)
 	Volumes(ctx context.Context) ([]meta.Volume, error)
 	AcksRemote(ctx context.Context, vol fsapi.VolumeID) (bool, error)
 	VolumePolicy(ctx context.Context, id fsapi.VolumeID) (policy.Policy, error)
