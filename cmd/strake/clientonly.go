@@ -101,3 +101,5 @@ func groupConfig(cfg config.Config, _ uint32) (config.Config, error) {
 }
 func groupPlace(string, uint32) (string, error)              { return "", needsServerBuild("… --group") }
 func (g *globals) noteOtherGroups(*config.Config, ...string) {}
+
+func createForStoreOwner(string) {}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/daemon"
+	"github.com/strakefs/strake/internal/store/datadir"
 )
 
 // hasServer reports whether this build can run a server and serve mounts.
@@ -71,3 +72,5 @@ func (c *initCmd) Run(g *globals) error {
 	}
 	return g.out.done(map[string]string{"data": cfg.Data.Dir}, "made %s; start it with: %s", cfg.Data.Dir, c.startCommand(&cfg))
 }
+
+func createForStoreOwner(data string) { datadir.Layout{Path: data}.CreateForOwner() }

@@ -20,6 +20,7 @@ var allowedGlobals = map[string]string{
 	"internal/core/memory.runtimeLimit":     "the Go runtime has one memory limit, which the configuration and the pacer share",
 	"internal/backend/drive/device.system":  "the disks are of the machine; on macOS it remembers the slow answers of diskutil",
 	"internal/backend/drive/dir.quotaUsers": "a directory is of the machine, whichever store or node of the process opens it",
+	"internal/core/osfs.createFor":          "like the umask, it applies to every file that the process creates",
 	"test/servers.given":                    "ports are of the process, whichever test asks for one",
 }
 

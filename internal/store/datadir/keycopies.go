@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -124,12 +123,9 @@ func KeepIfNewer(n *Node, data []byte) error {
 	return keepKeyring(n, data)
 }
 
-// keepingKeyring serializes keepKeyring: several drives may have the same copy.
-var keepingKeyring sync.Mutex
-
 func keepKeyring(n *Node, data []byte) error {
-	keepingKeyring.Lock()
-	defer keepingKeyring.Unlock()
+	n.keeping.Lock()
+	defer n.keeping.Unlock()
 	sum := sha256.Sum256(data)
 	path := fmt.Sprintf("%s.found-%x", n.Dir.Keyring(), sum[:8])
 	n.Log.Warn("a drive has a keyring that cannot be merged with this one: keeping a copy", "file", path)

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"sync"
 
 	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/backend/keyring"
@@ -44,6 +45,7 @@ type Node struct {
 	Shared         *BucketKeyring    // nil: the store is on this machine
 
 	damage       *ditto.Log     // of the vital files
+	keeping      *sync.Mutex    // held by keepKeyring: several drives may have the same copy
 	tikv         *tikvClient    // nil: not connected
 	finishedLoad *LoadMark      // the marker that a completed load left behind, or nil
 	closers      []func() error // in the order of opening
@@ -58,7 +60,7 @@ func NewOn(m Machine, cfg config.Config, log *slog.Logger) Node {
 	dir := Layout{Path: cfg.Data.Dir, fs: m.FS}
 	return Node{
 		Config: cfg, Machine: m, Dir: dir, FS: dir.FS(), KeyFS: dir.FS(), Log: log, Clock: cmp.Or(m.Clock, clock.Real), Meter: meter,
-		Part: partsByURL(m, meter), Cluster: OpenCluster, damage: new(ditto.Log),
+		Part: partsByURL(m, meter), Cluster: OpenCluster, damage: new(ditto.Log), keeping: new(sync.Mutex),
 	}
 }
 

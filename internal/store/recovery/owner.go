@@ -6,13 +6,13 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/backend/rollback"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
@@ -34,8 +34,8 @@ func ownerOf(data string) *owner {
 		if err != nil {
 			continue
 		}
-		if st, ok := fi.Sys().(*syscall.Stat_t); ok && st.Uid != 0 {
-			return &owner{uid: int(st.Uid), gid: int(st.Gid), top: top, existed: at == data}
+		if uid, gid := osfs.OwnerOf(fi); uid != 0 {
+			return &owner{uid: uid, gid: gid, top: top, existed: at == data}
 		}
 		break
 	}
@@ -63,7 +63,7 @@ func (o *owner) chown(begun bool, places []string) error {
 }
 
 func (o *owner) chownDrive(root string) error {
-	trees := []string{dir.Private(""), blob.SegmentPrefix, blob.ShardPrefix, checkpoint.Prefix, filepath.Dir(rollback.KnockName)}
+	trees := []string{dir.Private(""), blob.SegmentPrefix, blob.ShardPrefix, checkpoint.Prefix, checkpoint.FormerPrefix, filepath.Dir(rollback.KnockName)}
 	return errors.Join(o.chownTrees(root, trees...), os.Chown(root, o.uid, o.gid))
 }
 
