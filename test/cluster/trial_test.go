@@ -51,9 +51,8 @@ func (m *machine) hide(dirs ...string) {
 	}
 }
 
-// trial restores a backup on a spare machine whose cable is unplugged, and then plugs it in. Through the cable it
-// reaches the nodes and the buckets.
-func (n *network) trial(backup, password string, nodes []*machine, buckets ...string) *machine {
+// trial restores a backup on a spare machine whose cable is unplugged, and then plugs it in.
+func (n *network) trial(backup, password string, nodes []*machine) *machine {
 	n.t.Helper()
 	var disks []string
 	for _, m := range nodes {
@@ -61,9 +60,8 @@ func (n *network) trial(backup, password string, nodes []*machine, buckets ...st
 	}
 	spare := n.machine()
 	spare.ns.IP("link set eth0 down")
-	spare.hide(slices.Concat(disks, buckets)...)
-	spare.restoreWith(password, "meta", "restore", "--from", backup)
 	spare.hide(disks...)
+	spare.restoreWith(password, "meta", "restore", "--from", backup)
 	spare.ns.IP("link set eth0 up")
 	return spare
 }
@@ -145,8 +143,8 @@ func TestTrialBesideVoters(t *testing.T) {
 	spare.holds("/old", file)
 }
 
-// TestTrialBesideOneVoter: a copy that first appears while the only voter is down gets neither the storage node nor,
-// later, the bucket.
+// TestTrialBesideOneVoter: a copy that first appears while the only voter is down gets neither the storage node nor
+// the bucket, which it reaches all the time.
 func TestTrialBesideOneVoter(t *testing.T) {
 	n := newNetwork(t)
 	leader, two, bucket := n.machine(), n.machine(), t.TempDir()
@@ -157,10 +155,9 @@ func TestTrialBesideOneVoter(t *testing.T) {
 	leader.drives(3)
 	leader.run("policy", "set", "/", "copies=hot:2")
 	backup, password := leader.backUp()
-	spare := n.trial(backup, password, []*machine{leader, two}, bucket)
+	spare := n.trial(backup, password, []*machine{leader, two})
 
 	leader.stop()
-	spare.hide(leader.data, two.data, bucket)
 	spare.start()
 	two.prints("its own voters may be restarting", "status")
 	leader.start()
@@ -168,9 +165,8 @@ func TestTrialBesideOneVoter(t *testing.T) {
 	spare.otherHistory()
 
 	spare.stop()
-	spare.hide(leader.data, two.data)
 	spare.start()
-	spare.prints("is left to the cluster", "drive", "show", "cloud")
+	spare.prints("has served meanwhile", "drive", "show", "cloud")
 	leader.run("put", n.file(1<<20), "/file")
 	leader.drives(3)
 	leader.whole()

@@ -127,6 +127,7 @@ func (t *Tracker) investigate(ctx context.Context, other *member.Lineage, caller
 		Asked: member.Find(peers, self), From: member.Caller{NodeID: self}, Holdings: locate.Holdings{Groups: map[uint32]locate.Holding{group: own}},
 	})
 	e := &evidence{self: self, own: own.Lineage, other: other, led: own.Led, sinceLed: own.Silence, sinceSeen: own.Silence}
+	e.outlived = t.rec.Load().Outlived
 	e.gather(group, peers, answers, callerAt)
 	return e
 }

@@ -20,6 +20,8 @@ type record struct {
 	// Peers are the voters and the other nodes with the keys. Only NodeID, Address and Voter are set.
 	Peers   []member.Member     `json:"peers,omitempty"`
 	Revoked []member.Revocation `json:"revoked,omitempty"`
+	// Outlived are the nodes that have been away while the group served. A recovery on one lacks the changes of that time.
+	Outlived []member.NodeID `json:"outlived,omitempty"`
 }
 
 // maxRevoked bounds record.Revoked.
@@ -50,6 +52,19 @@ func (r *record) learn(l *member.Lineage, term uint64, revoked []member.Revocati
 	r.Era = max(r.Era, member.EraOf(term))
 	r.Revoked = append(slices.Clip(r.Revoked), missingFrom(r.Revoked, revoked)...)
 	r.Revoked = r.Revoked[max(len(r.Revoked)-maxRevoked, 0):]
+}
+
+// noteUnreachable updates Outlived from peer.Heartbeat.Unreachable. A node stays in it until it answers again, since
+// each new leader counts from its own start.
+func (r *record) noteUnreachable(nodes map[member.NodeID]bool) {
+	var outlived []member.NodeID
+	for n, long := range nodes {
+		if long || slices.Contains(r.Outlived, n) {
+			outlived = append(outlived, n)
+		}
+	}
+	slices.Sort(outlived)
+	r.Outlived = outlived
 }
 
 // missingFrom returns the elements of all that known lacks.

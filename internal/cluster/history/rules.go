@@ -20,6 +20,7 @@ const (
 type evidence struct {
 	self       member.NodeID
 	own, other *member.Lineage
+	outlived   []member.NodeID // see record.Outlived
 
 	voters  int // of the node's own group
 	present int // voters that answer, and still have its log
@@ -27,6 +28,7 @@ type evidence struct {
 
 	foothold     bool // the other history runs at the address of a voter, or of another node with the keys
 	inPlace      bool // the recovered machine itself does, and not just a node that follows it
+	behind       bool // the group has served without that machine, and so has changes that it lacks
 	founderLives bool // the node that the recovered machine runs as still answers with the group's log
 	rival        bool // a node has seen both histories serve
 
@@ -67,7 +69,10 @@ func (e *evidence) gather(group uint32, peers []member.Member, answers []locate.
 			taken[m.NodeID] = true
 		}
 		e.foothold = e.foothold || runsOther
-		e.inPlace = e.inPlace || runsOther && isFounder
+		if runsOther && (isFounder || e.other.Founder == 0) {
+			e.inPlace = true
+			e.behind = e.behind || isFounder && slices.Contains(e.outlived, m.NodeID)
+		}
 	}
 	for n := range present {
 		delete(taken, n)
@@ -86,6 +91,8 @@ func (e *evidence) hasQuorum() bool { return e.present > e.voters/2 }
 
 // objection returns why the node keeps its history, or nil if it follows the other one.
 func (e *evidence) objection() error {
+	// A mere follower of the other history may have changed over by mistake, and so does not outweigh a quorum.
+	wentOnWithoutIt := e.other.Replaces(e.own.History) && !e.behind && (e.inPlace || e.foothold && !e.hasQuorum())
 	switch {
 	case e.taken > e.voters/2:
 		return nil // the group can never have a quorum again
@@ -95,7 +102,7 @@ func (e *evidence) objection() error {
 		return errors.New("a recovery has replaced that one")
 	case e.founderLives && !e.inPlace:
 		return errors.New("the node from which that one was copied still runs")
-	case e.foothold && e.other.Replaces(e.own.History) && !e.led:
+	case wentOnWithoutIt && !e.led:
 		// These are old voters that return. The cluster's own machines have gone on without them, and they must
 		// not begin to serve as a second cluster.
 		return nil
@@ -103,6 +110,8 @@ func (e *evidence) objection() error {
 		return errors.New("a majority of its own voters runs")
 	case slices.Contains(e.other.Consulted, e.self):
 		return nil // the recovery command has found no quorum either
+	case e.behind:
+		return awaitSilence(e.sinceSeen, isolatedGrace) // that machine may only have been cut off
 	case e.foothold && e.led:
 		return awaitSilence(e.sinceLed, restartGrace)
 	case e.other.Isolated && !e.foothold:

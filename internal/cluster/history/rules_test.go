@@ -20,7 +20,8 @@ func TestRules(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		// One letter for each voter: - is down, s has just started, l has had a leader, o runs the other history,
-		// and c is where its leader calls from. The recovered machine runs as the first.
+		// b does so after the group had served without it, and c is where its leader calls from. The recovered machine
+		// runs as the first.
 		voters  string
 		silence time.Duration
 		change  func(own, other *member.Lineage)
@@ -37,6 +38,9 @@ func TestRules(t *testing.T) {
 		{"one voter went alone", "oll", time.Hour, nil, false},
 		{"one voter went alone, and another restarts", "ol-", time.Second, nil, false},
 		{"a trial has got one voter", "sos", time.Hour, nil, false},
+		{"a trial has got one voter of five", "-osss", time.Hour, nil, false},
+		{"a cut-off voter went alone, and the others restart", "bss", time.Hour, nil, false},
+		{"the same, one after the other", "bs-", time.Minute, nil, false},
 		{"an old leader returns", "---", time.Hour, replaced, false},
 		{"a node of another recovery returns", "oss", time.Hour, sibling, false},
 
@@ -55,6 +59,7 @@ func TestRules(t *testing.T) {
 		}
 		var peers []member.Member
 		var answers []locate.Answer
+		var outlived []member.NodeID
 		callerAt := "spare"
 		for i, state := range c.voters {
 			m := member.Member{NodeID: member.NodeID(i + 1), Address: fmt.Sprint(i), Voter: true}
@@ -66,6 +71,8 @@ func TestRules(t *testing.T) {
 			case 'c':
 				callerAt = m.Address
 				continue
+			case 'b':
+				h.Lineage, outlived = other, append(outlived, m.NodeID)
 			case 'o':
 				h.Lineage = other
 			}
@@ -73,7 +80,7 @@ func TestRules(t *testing.T) {
 				Asked: m, From: member.Caller{NodeID: m.NodeID}, Holdings: locate.Holdings{Groups: map[uint32]locate.Holding{0: h}},
 			})
 		}
-		e := &evidence{self: 9, own: own, other: other, sinceSeen: c.silence}
+		e := &evidence{self: 9, own: own, other: other, outlived: outlived, sinceSeen: c.silence}
 		e.gather(0, peers, answers, callerAt)
 		if why := e.objection(); (why == nil) != c.follows {
 			t.Errorf("%s: the objection is %v", c.name, why)

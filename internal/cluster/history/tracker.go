@@ -142,6 +142,7 @@ func (t *Tracker) Heartbeat(from member.Caller, hb *peer.Heartbeat) (report peer
 		t.mu.Lock()
 		t.led, t.lastBeat = true, time.Now()
 		t.mu.Unlock()
+		next.noteUnreachable(hb.Unreachable)
 		// The group serves although those leaders exist, so they have not recovered it from its death.
 		report.Refused = t.Refused()
 		for _, other := range report.Refused {

@@ -94,7 +94,21 @@ func newHeartbeat(ns *Nodes) peer.Heartbeat {
 	return peer.Heartbeat{
 		Leader: ns.leaderAddresses(), Members: ns.heartbeatMembers(), Term: ns.term.Load(), Level: ns.Table.Level(),
 		Clock: ns.heartbeatClock(), Claim: ns.Table.Claim(), Starting: ns.starting.Load(), Revoked: ns.Table.Revocations(),
+		Unreachable: ns.unreachable(),
 	}
+}
+
+// unreachable returns peer.Heartbeat.Unreachable.
+func (ns *Nodes) unreachable() map[member.NodeID]bool {
+	nodes := map[member.NodeID]bool{}
+	for _, p := range ns.Peers() {
+		p.mu.Lock()
+		if p.err != nil {
+			nodes[p.Number] = p.lost
+		}
+		p.mu.Unlock()
+	}
+	return nodes
 }
 
 // sendHeartbeat sends one heartbeat, records the reply and the node's drives, and renews its certificate if

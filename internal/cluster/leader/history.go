@@ -122,11 +122,15 @@ func (ns *Nodes) yieldToRecovery(ctx context.Context) error {
 // among the unreachable ones.
 func (ns *Nodes) watchHistories(ctx context.Context) {
 	for {
-		unreachable := slices.ContainsFunc(ns.Peers(), func(p *Peer) bool { return p.Unreachable() != nil })
-		if unreachable || ns.others.Load() != nil {
-			if err := ns.noteAnswers(ctx, ns.survey(ctx)); err != nil && ctx.Err() == nil {
-				ns.n.Log.Warn("cannot record what other nodes know of the cluster's history; trying again", "err", err)
-			}
+		var err error
+		switch l := ns.Table.Lineage(); {
+		case len(ns.unreachable()) > 0 || ns.others.Load() != nil:
+			err = ns.noteAnswers(ctx, ns.survey(ctx))
+		case l.MayBeTrial() && len(ns.Table.Members()) > 1 && !slices.ContainsFunc(ns.Peers(), func(p *Peer) bool { return !p.Answers() }):
+			err = ns.Table.Settle(ctx)
+		}
+		if err != nil && ctx.Err() == nil {
+			ns.n.Log.Warn("cannot record what other nodes know of the cluster's history; trying again", "err", err)
 		}
 		if clock.Sleep(ctx, clock.Aligned(ns.n.Clock), surveyInterval) != nil {
 			return
@@ -205,18 +209,25 @@ func (ns *Nodes) revoke(ctx context.Context, list []member.Revocation) error {
 
 // CheckTakeOver implements drives.TakeOverGuard. It asks the nodes again, because the drive may have become reachable
 // at the same moment as they did.
-func (ns *Nodes) CheckTakeOver(ctx context.Context, drive string) error {
+func (ns *Nodes) CheckTakeOver(ctx context.Context, drive string, fromBackup bool) error {
 	if ns.Table.Identity() == nil {
 		return nil
 	}
 	if err := ns.noteAnswers(ctx, ns.survey(ctx)); err != nil {
 		return err
 	}
-	if l := ns.Table.Lineage(); l.Contested() {
-		return fsapi.Errorf(fsapi.Busy, "drive %s is left to the cluster from which this metadata was recovered, since that has served meanwhile. "+
-			"If it is gone for good, run %s", drive, shell.Inline("strake drive set %s --take-over", drive))
+	l, why := ns.Table.Lineage(), ""
+	noNodeFollows := len(ns.Peers()) > 0 && !slices.ContainsFunc(ns.Peers(), (*Peer).Answers)
+	switch {
+	case l.Contested():
+		why = "has served meanwhile"
+	case l.MayBeTrial() && fromBackup && noNodeFollows: // idle voters leave no sign of life in a bucket
+		why = "may run where this machine cannot reach it"
+	default:
+		return ctx.Err()
 	}
-	return ctx.Err()
+	return fsapi.Errorf(fsapi.Busy, "drive %s is left to the cluster from which this metadata was recovered, since that %s. "+
+		"If it is gone for good, run %s", drive, why, shell.Inline("strake drive set %s --take-over", drive))
 }
 
 // historyProblems reports each other history that nodes follow, or whose leader calls them.
@@ -232,7 +243,7 @@ func (ns *Nodes) historyProblems() (out []problem.Problem) {
 		all = all.With(o.History)
 	}
 	group, own := ns.n.Config.Group, ns.Table.Lineage()
-	everyNodeFollows := !slices.ContainsFunc(ns.Peers(), func(p *Peer) bool { return p.Unreachable() != nil })
+	everyNodeFollows := len(ns.unreachable()) == 0
 	for _, h := range all {
 		if everyNodeFollows && !own.Rivals.Has(h) { // they have changed over since the survey
 			continue

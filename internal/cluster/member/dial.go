@@ -253,7 +253,7 @@ func (l *Link) dialAddress(ctx context.Context, address string, conf *tls.Config
 	cl, leaf, peer, err := dialService(ctx, address, conf, hello{Service: l.o.Service, Leads: l.o.Identity.leads, Claim: claim}, l.o.Identity.clock)
 	if err == nil {
 		err = l.o.Identity.checkServer(ctx, address, peer.Release)
-		if err == nil && !peer.ChecksClaims && claim != nil && claim.Contested() { // it would obey this leader unasked
+		if err == nil && !peer.ChecksClaims && claim != nil && claim.MayBeTrial() { // it would obey this leader unasked
 			err = fsapi.Errorf(fsapi.NoDevice, "the node at %s is left to the cluster from which this metadata was recovered: "+
 				"to use it here, upgrade it", address)
 		}

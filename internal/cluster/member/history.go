@@ -80,6 +80,8 @@ type Lineage struct {
 	Consulted []NodeID `json:"consulted,omitempty"` // the nodes that answered the recovery command
 	// Isolated is set if the recovery reached no node, and was not made from a disk of the cluster, as in a trial.
 	Isolated bool `json:"isolated,omitempty"`
+	// Settled is set once all members have followed the history, until it meets a new rival.
+	Settled bool `json:"settled,omitempty"`
 }
 
 // Replaces reports whether l comes from a recovery of h, directly or not.
@@ -88,8 +90,11 @@ func (l *Lineage) Replaces(h History) bool {
 	return l.Former.Has(h) || recoveredByOlderRelease
 }
 
-// Contested reports whether a history that l was meant to replace has served beside it.
-func (l *Lineage) Contested() bool { return slices.ContainsFunc(l.Rivals, l.Former.Has) }
+// Contested reports whether a history that l was meant to replace has served beside it, and may still do so.
+func (l *Lineage) Contested() bool { return !l.Settled && slices.ContainsFunc(l.Rivals, l.Former.Has) }
+
+// MayBeTrial reports whether the cluster that l was recovered from may be alive.
+func (l *Lineage) MayBeTrial() bool { return l.Contested() || l.Isolated && !l.Settled }
 
 // Claim is what a caller says about its history in the handshake.
 type Claim struct {
@@ -149,11 +154,21 @@ func (t *Table) BeginHistory(ctx context.Context, l Lineage) error {
 	})
 }
 
+// Settle records that all members follow the history.
+func (t *Table) Settle(ctx context.Context) error {
+	return t.updateRecord(ctx, func(r *tableRecord) error {
+		l := r.lineage()
+		l.Settled = true
+		r.Lineage = &l
+		return nil
+	})
+}
+
 // AddRival records that another history has served at the same time as this one.
 func (t *Table) AddRival(ctx context.Context, h History) error {
 	return t.updateRecord(ctx, func(r *tableRecord) error {
 		l := r.lineage()
-		l.Rivals = l.Rivals.With(h)
+		l.Rivals, l.Settled = l.Rivals.With(h), l.Settled && l.Rivals.Has(h)
 		r.Lineage = &l
 		return nil
 	})

@@ -57,6 +57,8 @@ type Heartbeat struct {
 	// Starting is set while a new leader does not serve yet, and may still find that its group was recovered without it.
 	Starting bool                `json:"starting,omitempty"`
 	Revoked  []member.Revocation `json:"revoked,omitempty"`
+	// Unreachable has the nodes that do not answer, and is true for those that have been away longer than a restart takes.
+	Unreachable map[member.NodeID]bool `json:"unreachable,omitempty"`
 }
 
 // HistoryReport is what a node knows from other histories of the metadata than that of its leader.

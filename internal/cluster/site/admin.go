@@ -292,15 +292,14 @@ const (
 func (r *Replicas) probe(ctx context.Context, src *source) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	for try := 1; ; try++ {
-		err := src.findServing(ctx)
-		if err == nil || replica.IsRefusal(err) || try == probeTries {
-			return err
+	return src.findServing(ctx, func(node *source, ctx context.Context) (replica.Description, error) {
+		for try := 1; ; try++ { // for each node, since one that is switched off uses up the whole timeout
+			d, err := node.Describe(ctx)
+			if err == nil || replica.IsRefusal(err) || try == probeTries || clock.Sleep(ctx, r.o.Clock, probePause) != nil {
+				return d, err
+			}
 		}
-		if clock.Sleep(ctx, r.o.Clock, probePause) != nil {
-			return err
-		}
-	}
+	})
 }
 
 func (r *Replicas) list(ctx context.Context, _ api.Empty) (api.VolumeReplicas, error) {

@@ -30,7 +30,7 @@ func (s *source) Refresh(ctx context.Context, failed bool) []byte {
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	if failed && len(s.addresses()) > 1 && s.findServing(ctx) != nil {
+	if failed && len(s.addresses()) > 1 && s.findServing(ctx, (*source).Describe) != nil {
 		return nil
 	}
 	if time.Since(s.learned) >= learnInterval {
@@ -69,12 +69,12 @@ func (s *source) addresses() []string {
 	return slices.Compact(list)
 }
 
-// findServing asks all addresses at once, and goes on with the first that serves the volume. Its error is
+// findServing calls describe for all addresses at once, and goes on with the first that serves the volume. Its error is
 // client.Unavailable only if that is true of every address.
-func (s *source) findServing(ctx context.Context) (err error) {
+func (s *source) findServing(ctx context.Context, describe func(*source, context.Context) (replica.Description, error)) (err error) {
 	addresses := s.addresses()
 	if len(addresses) <= 1 {
-		_, err = s.Describe(ctx)
+		_, err = describe(s, ctx)
 		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -87,7 +87,7 @@ func (s *source) findServing(ctx context.Context) (err error) {
 	for _, at := range addresses {
 		node := &source{c: s.access.client(at, s.token), volume: s.volume}
 		go func() {
-			d, err := node.Describe(ctx)
+			d, err := describe(node, ctx)
 			if err == nil && d.SourceID != s.id {
 				err = fsapi.Errorf(fsapi.NotExist, "%s has another volume named %s", at, node.volume)
 			}

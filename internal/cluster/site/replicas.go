@@ -268,7 +268,7 @@ func (r *Replicas) releaseSource(ctx context.Context, v *volumes.Volume, s *repl
 		asking, cancel := context.WithTimeout(ctx, probeTimeout)
 		defer cancel()
 		if len(src.addresses()) > 1 {
-			_ = src.findServing(asking) // Forget reports the failure
+			_ = src.findServing(asking, (*source).Describe) // Forget reports the failure
 		}
 		err = src.Forget(asking, s.Name)
 	}

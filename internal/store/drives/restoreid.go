@@ -38,8 +38,9 @@ func HasLocalDrive(ctx context.Context, fsys osfs.FS, m *meta.Store) (bool, erro
 
 // TakeOverGuard is implemented by the Nodes of a cluster.
 type TakeOverGuard interface {
-	// CheckTakeOver returns fsapi.Busy if the cluster from which the metadata was recovered still uses its drives.
-	CheckTakeOver(ctx context.Context, drive string) error
+	// CheckTakeOver returns fsapi.Busy if the cluster from which the metadata was recovered may still use its drives.
+	// fromBackup is set after 'meta restore', which reaches drives that its user has not named.
+	CheckTakeOver(ctx context.Context, drive string, fromBackup bool) error
 }
 
 // checkRecoveredClaim keeps recovered metadata from claiming a bucket or a shared directory of a living cluster (D17).
@@ -52,5 +53,5 @@ func (m *Manager) checkRecoveredClaim(ctx context.Context, rec *meta.DriveRecord
 	if !inCluster || rec.Kind == KindNode || !firstClaimSinceRecovery || takenOverOnPurpose {
 		return nil
 	}
-	return guard.CheckTakeOver(ctx, rec.Name)
+	return guard.CheckTakeOver(ctx, rec.Name, m.Table.Guard.ledger.Recovery().Chosen)
 }

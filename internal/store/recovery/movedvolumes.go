@@ -60,10 +60,13 @@ func (r *rebuild) keepMovedVolumes(ctx context.Context, s *staged) error {
 // copySetting also deletes a setting that from lacks.
 func copySetting(ctx context.Context, from, to *meta.Store, name string) error {
 	value, err := from.Setting(ctx, name)
-	if err != nil && !errors.Is(err, fsapi.NotExist) {
+	if errors.Is(err, fsapi.NotExist) {
+		return to.DeleteSetting(ctx, name)
+	}
+	if err != nil {
 		return err
 	}
-	return to.ChangeSettings(ctx, map[string][]byte{name: value})
+	return to.PutSetting(ctx, name, value)
 }
 
 func hasSetting(ctx context.Context, m *meta.Store, name string) (bool, error) {
