@@ -82,10 +82,13 @@ func (c *metaLoadCmd) Run(g *globals) error {
 	if in.total == 0 { // a pipe or terminal may block
 		in.r = untilInterrupted(g.ctx, in.r)
 	}
-	if err := recovery.MetaLoad(g.ctx, cfg, in, ask); err != nil {
+	undoable, err := recovery.MetaLoad(g.ctx, cfg, in, ask)
+	if err != nil {
 		return err
 	}
-	in.bar.clear()
+	if in.bar.clear(); undoable {
+		g.noteAll([]string{"the drives had newer metadata than the dump; " + c.undoAdvice(g, cfg.Group)})
+	}
 	node := cfg
 	if cfg.Group != 0 {
 		if node, err = c.load(g); err == nil {
@@ -122,7 +125,13 @@ func (c *metaHistoryCmd) Run(g *globals) error {
 	if err := errors.Join(ferr, derr); err != nil {
 		return err
 	}
-	spans, err := recovery.MetaHistory(g.ctx, cfg, recovery.RestoreRequest{From: from, Drives: drives, Ask: passwordPrompt()})
+	req := recovery.RestoreRequest{From: from, Drives: drives, Ask: passwordPrompt()}
+	if len(from)+len(drives) == 0 { // only the metadata knows all drives
+		if err := withVoter(cfg, &req); err != nil {
+			return err
+		}
+	}
+	spans, err := recovery.MetaHistory(g.ctx, cfg, req)
 	if err != nil {
 		return err
 	}
@@ -146,19 +155,40 @@ func (c *metaRestoreCmd) Run(g *globals) error {
 	if c.At.IsZero() && len(c.From) == 0 && len(c.Drive) == 0 && !c.Undo {
 		return fsapi.Errorf(fsapi.Invalid, "give a time with --at, or a backup or drive with --from or --drive; --undo reverts the last restore")
 	}
-	r := restorer{g: g, dryRun: c.DryRun}
+	r := restorer{g: g, dryRun: c.DryRun, inPlace: c.goesBack()}
 	return r.run(c.configFlags, origins{c.From, c.Drive}, func(cfg config.Config, from origins) error {
 		return c.restore(g, r.vet(), cfg, from)
 	})
+}
+
+func (c *metaRestoreCmd) goesBack() bool { return c.Undo || !c.At.IsZero() }
+
+// withVoter sets req.Voter if the data directory of cfg is that of a voter.
+func withVoter(cfg config.Config, req *recovery.RestoreRequest) error {
+	dir := datadir.Layout{Path: cfg.Data.Dir}
+	if err := dir.FinishCommit(dir.FS()); err != nil {
+		return err
+	}
+	voter, ok, err := agent.OpenStoppedVoter(cfg)
+	if ok {
+		req.Voter = voter
+	}
+	return err
 }
 
 // restore restores one group, and prints the result.
 func (c *metaRestoreCmd) restore(g *globals, vet recovery.Vet, cfg config.Config, from origins) error {
 	v := &checkPrinter{g: g, bar: newProgress(g)}
 	defer v.bar.clear()
-	r, err := recovery.MetaRestore(g.ctx, daemon.OpenOffline, cfg, recovery.RestoreRequest{
+	req := recovery.RestoreRequest{
 		At: c.At.Time, Undo: c.Undo, From: from.backups, Drives: from.drives, DryRun: c.DryRun, LoseRetained: c.LoseRetained, Ask: passwordPrompt(), Vet: vet,
-	}, v.event)
+	}
+	if c.goesBack() {
+		if err := withVoter(cfg, &req); err != nil {
+			return err
+		}
+	}
+	r, err := recovery.MetaRestore(g.ctx, daemon.OpenOffline, cfg, req, v.event)
 	if err != nil {
 		return err
 	}

@@ -23,11 +23,12 @@ type origins struct{ backups, drives []string }
 type restoreStore func(cfg config.Config, from origins) error
 
 // restorer decides which metadata groups 'recover', 'meta restore' and 'fsck --rebuild' restore. It never restores
-// a group that still has a running majority, or over a Raft log in the data directory.
+// a group that still has a running majority, and only a rollback or undo replaces a Raft log in the data directory.
 type restorer struct {
 	g         *globals
 	dryRun    bool // healthy groups are read too, since the run may be a test of a kit or backup
 	fresh     bool // ignore the contents of the data directory
+	inPlace   bool // a voter's metadata may be replaced
 	survivors agent.Survivors
 }
 
@@ -37,7 +38,9 @@ func (r *restorer) vet() recovery.Vet {
 }
 
 func (r *restorer) refuseHealthy(number uint32) error {
-	if q := r.survivors.Quorum(number); q.Healthy && !r.dryRun {
+	q := r.survivors.Quorum(number)
+	onlyVoter := r.inPlace && r.survivors.HasLog(number) && len(q.Present) == 1 // this node, which is stopped
+	if q.Healthy && !r.dryRun && !onlyVoter {
 		return fsapi.Errorf(fsapi.Exist, "%s: nothing was changed. To replace its metadata all the same, stop those nodes first", healthyText(number, q))
 	}
 	return nil
@@ -99,7 +102,7 @@ func (r *restorer) run(f configFlags, from origins, restore restoreStore) error 
 			}
 			fmt.Fprintln(os.Stderr, "strake:", err)
 		}
-		if agent.HasGroup(node.Data.Dir, number) && !r.fresh && !r.survivors.HasLog(number) {
+		if agent.HasGroup(node.Data.Dir, number) && !r.fresh && (r.inPlace || !r.survivors.HasLog(number)) {
 			noteGroupLeftOut(number)
 			continue
 		}
@@ -123,7 +126,7 @@ func (r *restorer) group(node config.Config, number uint32, from origins, restor
 	if err := r.refuseHealthy(number); err != nil {
 		return err
 	}
-	if r.survivors.HasLog(number) && !r.dryRun {
+	if r.survivors.HasLog(number) && !r.dryRun && !r.inPlace {
 		return fsapi.Errorf(fsapi.Exist, "%s holds a voter of a cluster with the log of group %d, and nothing was changed: "+
 			"run 'strake cluster recover', or give another directory with --data", node.Data.Dir, number)
 	}
@@ -139,7 +142,7 @@ func (r *restorer) group(node config.Config, number uint32, from origins, restor
 	if len(backups)+len(drives) == 0 && len(from.backups)+len(from.drives) > 0 {
 		return fsapi.Errorf(fsapi.NotExist, "none of the given places has anything of group %d: name the drives or the backup of another node", number)
 	}
-	had := agent.HasGroup(node.Data.Dir, number)
+	had := agent.HasGroup(node.Data.Dir, number) && !r.survivors.HasLog(number)
 	err = restore(cfg, origins{backups, drives})
 	if had || r.dryRun {
 		return err

@@ -119,6 +119,10 @@ func servePart(ctx context.Context, cfg config.Config, log *slog.Logger, p *agen
 // restores the mounts in *remount. With datadir.ErrRestart, it leaves there the mounts for the next call.
 func serveOnce(ctx context.Context, again <-chan struct{}, cfg config.Config, log *slog.Logger, out io.Writer,
 	p *agent.Part, processMounts *agent.Mounts, remount *[]mounts.Request) error {
+	dir := datadir.Layout{Path: cfg.Data.Dir}
+	if err := dir.FinishCommit(dir.FS()); err != nil { // it may end the role of voter
+		return err
+	}
 	l, err := agent.New(cfg, log, p)
 	if err != nil {
 		return err

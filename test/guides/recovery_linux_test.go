@@ -151,6 +151,9 @@ func recoverInOtherWays(t *testing.T, p *page, s recoverySteps) {
 	m.run("echo ransom | strake put - /photos/a.jpg; strake flush")
 	const back = "Everything must go back to an earlier time"
 	m.run(strings.ReplaceAll(p.sh(back), "2027-01-31T12:00:00Z", before.UTC().Format(time.RFC3339)) + checkPhoto)
+	undo := p.sh("Undo a restore")
+	m.run(undo+"strake cat /photos/a.jpg", "ransom")
+	m.run(undo + checkPhoto)
 
 	const backups = "No drive has usable metadata"
 	m.run("strake flush --copies\n" + p.sh(backups))

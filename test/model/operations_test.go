@@ -182,6 +182,7 @@ var operations = []operation{
 	{name: "lose-machine", feature: "losses", weight: 1, stores: []string{single, small, cloud, bucket}, run: loseMachine},
 	{name: "backup", feature: "rollbacks", weight: 3, draw: drawNode("running", "running", "off"), run: backUp},
 	{name: "rollback", feature: "rollbacks", weight: 3, draw: drawNode("kill", "stop"), run: rollBack},
+	{name: "undo-rollback", feature: "rollbacks", weight: 2, stores: []string{single, cloud}, draw: drawNode("kill", "stop"), run: undoRollback},
 	{name: "drive-backup", feature: "rollbacks", weight: 3, stores: oneMachine, draw: drawDrive, run: backUpDrive},
 	{name: "drive-rollback", feature: "rollbacks", weight: 3, stores: oneMachine, draw: drawDrive, run: rollBackDrive},
 	{name: "clone-machine", feature: "rollbacks", weight: 1, stores: withDrives, draw: drawNode(""), run: cloneMachine},

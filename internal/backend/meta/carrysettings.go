@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -102,9 +103,9 @@ func (c Carry) carryKey(ctx context.Context, key []byte, sinceBaseline bool) err
 	})
 }
 
-// DirectoryXattrs carries extended attributes of the directories that exist in both states. For each name, merge has a
-// function that returns the new value. nil stands for no attribute, in its arguments too.
-func (c Carry) DirectoryXattrs(ctx context.Context, merge map[string]func(restored, present []byte) []byte) error {
+// DirectoryXattrs carries extended attributes of the directories that exist in both states, and were changed after since. For each
+// name, merge has a function that returns the new value. nil stands for no attribute, in its arguments too.
+func (c Carry) DirectoryXattrs(ctx context.Context, since time.Time, merge map[string]func(restored, present []byte) []byte) error {
 	keys := map[string]bool{}
 	collect := func(r kv.Reader) error {
 		return scanAll(ctx, r, []byte{tabXattr}, func(k, _ []byte) error {
@@ -120,9 +121,14 @@ func (c Carry) DirectoryXattrs(ctx context.Context, merge map[string]func(restor
 	if err := c.To.engine.View(ctx, collect); err != nil {
 		return err
 	}
-	for key := range keys {
-		err := c.carryXattr(ctx, []byte(key), merge[key[inoKeyLen:]])
-		if newer := errors.Is(err, fsapi.Stale) || errors.Is(err, fsapi.NotExist); err != nil && !newer {
+	present := newStore(nil, Options{}) // it only lends its empty caches to the reads of c.From
+	for text := range keys {
+		key := []byte(text)
+		dir, err := present.newReadTx(keyVolume(key), c.From).Inode(keyIno(key))
+		if err == nil && dir.Ctime.After(since) {
+			err = c.carryXattr(ctx, key, merge[text[inoKeyLen:]])
+		}
+		if onlyInOne := errors.Is(err, fsapi.Stale) || errors.Is(err, fsapi.NotExist); err != nil && !onlyInOne {
 			return err
 		}
 	}
@@ -131,9 +137,6 @@ func (c Carry) DirectoryXattrs(ctx context.Context, merge map[string]func(restor
 
 func (c Carry) carryXattr(ctx context.Context, key []byte, merge func(restored, present []byte) []byte) error {
 	vol, ino, name := keyVolume(key), keyIno(key), string(key[inoKeyLen:])
-	if _, exists, err := c.From.Get(inoKey(nil, tabInode, vol, ino)); err != nil || !exists {
-		return err
-	}
 	present, _, err := c.From.Get(key)
 	if err != nil {
 		return err

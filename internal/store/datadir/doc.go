@@ -12,6 +12,7 @@
 //	keyring        data keys, wrapped by a password, a key file, services
 //	NAME.copy      the second copy of a file that a start needs (vital.go)
 //	meta/          the metadata engine
+//	meta.*/        metadata that a restore is building, or has replaced (restored.go)
 //	bucket/        instead of meta/: the cache of a bucket that holds the whole store
 //	drives/main/   the first drive
 //	cluster/       the node's cluster membership

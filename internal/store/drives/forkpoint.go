@@ -60,3 +60,9 @@ func (g *Guard) recordLoad(ctx context.Context, recs []meta.DriveRecord) error {
 	}
 	return g.ledger.Recovered(ctx, rec, missing)
 }
+
+// ExpectDrive lets restored metadata claim a drive that it has no record of yet, even after its first start. Call it after
+// ResetClaims. No Manager may be using m.
+func ExpectDrive(ctx context.Context, m *meta.Store, id fsapi.DriveID) error {
+	return (&claims{meta: m}).put(ctx, id, claimRecord{Any: true})
+}

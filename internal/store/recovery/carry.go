@@ -8,6 +8,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -19,6 +20,9 @@ import (
 // A rollback takes back the history of the files. It keeps what the present metadata knows about where their bytes are,
 // and about who has access.
 
+// clusterSettings begins the names of the settings that describe a cluster.
+const clusterSettings = "cluster"
+
 // carriedSettings are the prefixes of the settings that keep their present values.
 var carriedSettings = []string{
 	iam.RecordPrefix,            // users, groups, passwords, access keys and policies, devices, shared folders
@@ -26,7 +30,7 @@ var carriedSettings = []string{
 	"rest.link/", "rest.shares", // links
 	"kit.", "keys.", // they describe the keyring, which does not go back
 	"tls.authority",
-	"cluster",       // members, removed nodes, invitations, terms
+	clusterSettings, // members, removed nodes, invitations, terms
 	"config.shared", // exports and identity providers, among others
 	"drive.",        // bucket keys, generations, removals
 	"damaged/",      // parts that must not count as copies
@@ -39,8 +43,9 @@ func isCarried(setting string) bool {
 	return slices.ContainsFunc(carriedSettings, hasPrefix) && !hasPrefix("cluster.group.")
 }
 
-// carry copies into s what it keeps of r.present. selected and sinceBaseline are as for meta.Carry.Settings.
-func (r *rebuild) carry(ctx context.Context, s *staged, selected func(string) bool, sinceBaseline bool) error {
+// carry copies into s what it keeps of r.present. selected chooses the settings. For an undo, since is the time of the last restore,
+// and only the access rights that were changed after it are kept. Otherwise it is zero.
+func (r *rebuild) carry(ctx context.Context, s *staged, selected func(string) bool, since time.Time) error {
 	c := meta.Carry{From: r.present.view, To: s.meta}
 	former, err := s.meta.Drives(ctx)
 	if err != nil {
@@ -49,7 +54,7 @@ func (r *rebuild) carry(ctx context.Context, s *staged, selected func(string) bo
 	if err := c.Numbers(ctx); err != nil {
 		return err
 	}
-	if err := c.Settings(ctx, selected, sinceBaseline); err != nil {
+	if err := c.Settings(ctx, selected, !since.IsZero()); err != nil {
 		return err
 	}
 	if err := c.Locations(ctx); err != nil {
@@ -61,7 +66,7 @@ func (r *rebuild) carry(ctx context.Context, s *staged, selected func(string) bo
 	if err := c.ForgetRemovedDrives(ctx); err != nil {
 		return err
 	}
-	return c.DirectoryXattrs(ctx, map[string]func(restored, present []byte) []byte{
+	return c.DirectoryXattrs(ctx, since, map[string]func(restored, present []byte) []byte{
 		vfs.BucketPolicyXattr: func(_, present []byte) []byte { return present },
 		vfs.BucketXattr:       withPresentAccess,
 	})

@@ -2,42 +2,91 @@ package recovery
 
 import (
 	"context"
+	"errors"
 	"slices"
 
-	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/blob/adopt"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/store/readonly"
 )
 
-// surveyContent sets s.Gone and s.Unchecked. It lists the drives, and writes nothing to them.
+// surveyContent sets s.Gone and s.Unchecked. It lists the drives, and changes neither them nor the staged metadata.
 func (r *rebuild) surveyContent(ctx context.Context, s *staged, reachable []drive.Drive) error {
-	listed := map[fsapi.DriveID]bool{}
-	found := map[fsapi.SegmentID]storedParts{}
+	listed, found := readonly.Drives{}, map[fsapi.SegmentID]adopt.Parts{}
 	for _, d := range reachable {
-		listed[d.Info().ID] = listParts(ctx, d, found) == nil
+		segments, err := adopt.Find(ctx, []drive.Drive{d})
+		if err != nil { // it counts as missing
+			continue
+		}
+		listed[d.Info().ID] = d
+		for id, parts := range segments {
+			found[id] = append(found[id], parts...)
+		}
 	}
-	gone, unchecked := map[fsapi.SegmentID]bool{}, map[fsapi.SegmentID]bool{}
+	hasUnlisted := func(c fsapi.Placement) bool {
+		return slices.ContainsFunc(c.Drives, func(id fsapi.DriveID) bool { return id != 0 && listed[id] == nil })
+	}
+	unreadable := map[fsapi.SegmentID]*FileList{} // with the list that its files belong in
 	err := s.meta.Segments(ctx, fsapi.SegmentID{}, func(seg meta.SegmentUse) bool {
-		unlisted := func(c fsapi.Placement) bool {
-			return slices.ContainsFunc(c.Drives, func(id fsapi.DriveID) bool { return id != 0 && !listed[id] })
-		}
 		switch {
-		case seg.LiveBytes == 0 || found[seg.ID].suffice(&seg.Segment):
-		case slices.ContainsFunc(seg.Copies, unlisted):
-			unchecked[seg.ID] = true
+		case seg.LiveBytes == 0 || suffice(found[seg.ID], &seg.Segment):
+		case slices.ContainsFunc(seg.Copies, hasUnlisted):
+			unreadable[seg.ID] = &s.Unchecked
 		default:
-			gone[seg.ID] = true
+			unreadable[seg.ID] = &s.Gone
 		}
+		delete(found, seg.ID)
 		return true
 	})
+	if err != nil || len(unreadable) == 0 {
+		return err
+	}
+	adoptable, err := r.adoptableChunks(ctx, s.meta, listed, found)
 	if err != nil {
 		return err
 	}
-	if err := s.meta.FilesInSegments(ctx, gone, s.Gone.addAffected); err != nil {
-		return err
+	for _, list := range []*FileList{&s.Gone, &s.Unchecked} {
+		lacking := func(chunk fsapi.ChunkID, in fsapi.SegmentID) bool { return unreadable[in] == list && !adoptable[chunk] }
+		if err := s.meta.FilesWithChunks(ctx, lacking, list.addAffected); err != nil {
+			return err
+		}
 	}
-	return s.meta.FilesInSegments(ctx, unchecked, s.Unchecked.addAffected)
+	return nil
+}
+
+// suffice reports whether a segment can be read from parts, if they are intact.
+func suffice(parts adopt.Parts, seg *fsapi.Segment) bool {
+	shards := map[string]bool{}
+	for _, p := range parts {
+		shards[p.Blob.Name] = true
+	}
+	return len(parts.Replicas()) > 0 || slices.ContainsFunc(seg.Copies, func(c fsapi.Placement) bool { return c.Sharded() && len(shards) >= c.K })
+}
+
+// adoptableChunks returns the chunks of m that unrecorded segments have too, as after a compaction that m does not know of.
+func (r *rebuild) adoptableChunks(
+	ctx context.Context, m *meta.Store, from readonly.Drives, unrecorded map[fsapi.SegmentID]adopt.Parts,
+) (_ map[fsapi.ChunkID]bool, err error) {
+	blobs, err := from.Blobs(m, r.Keys, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, blobs.Close()) }()
+	chunks := map[fsapi.ChunkID]bool{}
+	for _, parts := range unrecorded {
+		segment, err := parts.Open(ctx, blobs)
+		if err != nil { // the plan must not count on it
+			continue
+		}
+		for _, e := range segment.Directory() {
+			if _, err := m.Chunk(ctx, e.Volume, e.Chunk); err == nil {
+				chunks[e.Chunk] = true
+			}
+		}
+	}
+	return chunks, ctx.Err()
 }
 
 func (l *FileList) addAffected(f meta.AffectedFile) bool {
@@ -46,29 +95,4 @@ func (l *FileList) addAffected(f meta.AffectedFile) bool {
 	}
 	l.add(f.Path, f.Volume)
 	return true
-}
-
-// storedParts are the blobs of a segment that a listing has found.
-type storedParts struct {
-	replica bool
-	shards  []int // distinct indexes
-}
-
-func (p storedParts) suffice(seg *fsapi.Segment) bool {
-	return p.replica || slices.ContainsFunc(seg.Copies, func(c fsapi.Placement) bool { return c.Sharded() && len(p.shards) >= c.K })
-}
-
-func listParts(ctx context.Context, d drive.Drive, found map[fsapi.SegmentID]storedParts) error {
-	note := func(b drive.Blob) error {
-		if id, err := blob.ParseSegmentName(b.Name); err == nil {
-			found[id] = storedParts{replica: true}
-		} else if id, index, err := blob.ParseShardName(b.Name); err == nil && !slices.Contains(found[id].shards, index) {
-			found[id] = storedParts{found[id].replica, append(found[id].shards, index)}
-		}
-		return nil
-	}
-	if err := d.List(ctx, blob.SegmentPrefix, "", note); err != nil {
-		return err
-	}
-	return d.List(ctx, blob.ShardPrefix, "", note)
 }

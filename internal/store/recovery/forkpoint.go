@@ -20,5 +20,6 @@ func (r *rebuild) recordForkPoint(ctx context.Context, s *staged) error {
 			rec.Head = head
 		}
 	}
+	rec.Head.Stamp = max(rec.Head.Stamp, r.voterEnd) // the drives of other nodes may have as much of its log
 	return drives.RecordRecovery(ctx, s.meta, rec)
 }

@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"io"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/backend/rollback"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -16,13 +18,14 @@ import (
 
 // MetaLoad loads a dump into a data directory or shared engine. It returns fsapi.Exist if that has metadata.
 // An encrypted dump includes the keyring; for a plain one the keyring must be in the data directory. ask is as
-// RebuildRequest.Ask.
-func MetaLoad(ctx context.Context, cfg config.Config, in io.Reader, ask func() ([]byte, error)) error {
+// RebuildRequest.Ask. undoable reports that the drives had newer metadata, to which RestoreRequest.Undo returns.
+func MetaLoad(ctx context.Context, cfg config.Config, in io.Reader, ask func() ([]byte, error)) (undoable bool, err error) {
 	r, err := newRebuild(datadir.Machine{}, cfg, ask, func(api.FsckEvent) error { return nil })
 	if err != nil {
-		return err
+		return false, err
 	}
-	return r.load(ctx, in)
+	err = r.load(ctx, in)
+	return r.undoable, err
 }
 
 // load implements MetaLoad.
@@ -50,8 +53,45 @@ func (r *rebuild) load(ctx context.Context, in io.Reader) (err error) {
 	if err != nil {
 		return err
 	}
-	_, err = r.replace(ctx, procedure{load: func(ctx context.Context, s *staged) error { return meta.Load(ctx, s.engine, lines) }})
+	_, err = r.replace(ctx, procedure{
+		load:   func(ctx context.Context, s *staged) error { return meta.Load(ctx, s.engine, lines) },
+		adjust: r.adjustLoaded,
+		install: func(ctx context.Context) error {
+			if !r.undoable { // nothing was taken from the drives
+				return nil
+			}
+			return r.saveKeyring(ctx)
+		},
+	})
 	return err
+}
+
+// adjustLoaded implements procedure.adjust for a dump. If the drives have later metadata, loading it is a rollback.
+func (r *rebuild) adjustLoaded(ctx context.Context, s *staged) error {
+	r.PasswordPrompt = nil // a plain dump loads without the password
+	if r.Config.Engine.Shared() || r.Keys == nil && r.openKeyring(ctx) != nil {
+		return nil
+	}
+	r.finder = newFinder(r.FS)
+	r.finder.setStore(datadir.StoreID(r.Keys.StoreKey()))
+	if r.lookAround(ctx, s.meta) != nil || r.openPresent(ctx, 0) != nil || r.present == nil { // the usual reason for a load
+		return ctx.Err()
+	}
+	// A dump has no date. It is older if it lacks a generation of a drive, and the other metadata lacks none.
+	ledger, err := rollback.OpenLedger(ctx, s.meta)
+	if err != nil {
+		return err
+	}
+	if current, err := (&state{ledger: ledger}).succeeds(ctx, r.present.meta); err != nil || current {
+		return err
+	}
+	if newer, err := r.present.succeeds(ctx, s.meta); err != nil || !newer {
+		return err
+	}
+	if err := r.carry(ctx, s, isCarried, time.Time{}); err != nil {
+		return err
+	}
+	return r.abandon(ctx, s, r.visible.drives())
 }
 
 // unseal decrypts a dump. If the data directory has no keyring, or is only a cache, it first gets the keyring

@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/backend/kv/pebble"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/rollback"
 	"github.com/strakefs/strake/internal/core/age"
@@ -36,6 +37,7 @@ type RestoreRequest struct {
 	// Ask prompts for the password if one is needed and none is configured; nil: there is no terminal.
 	Ask     func() ([]byte, error)
 	Vet     Vet
+	Voter   Voter           // nil unless the data directory is that of a voter
 	Machine datadir.Machine // zero: the real one
 }
 
@@ -157,7 +159,7 @@ func (r *rebuild) compareWithPresent(ctx context.Context, s *staged) error {
 	}
 	// With the newest state of named drives, the operator has chosen another history, and not an earlier time.
 	if goesBack := s.rollback || len(r.backups) > 0; goesBack && knowsMore {
-		if err := r.carry(ctx, s, isCarried, false); err != nil {
+		if err := r.carry(ctx, s, isCarried, time.Time{}); err != nil {
 			return err
 		}
 	}
@@ -171,6 +173,11 @@ func (r *rebuild) compareWithPresent(ctx context.Context, s *staged) error {
 func (r *rebuild) adjustChosen(ctx context.Context, s *staged, req RestoreRequest) error {
 	if req.Vet != nil && r.Config.Group == 0 {
 		if err := req.Vet(ctx, s.meta, r.Keys.StoreKey()); err != nil {
+			return err
+		}
+	}
+	if r.voter != nil {
+		if err := r.voter.Lead(ctx, s.meta, r.Keys.StoreKey()); err != nil {
 			return err
 		}
 	}
@@ -202,6 +209,11 @@ func refuseMisdated(res *checkpoint.Restored, at, now time.Time) error {
 // openSources opens the backups and drives that are named, or the drives that the
 // present metadata knows, or the configured ones.
 func (r *rebuild) openSources(ctx context.Context, req RestoreRequest) error {
+	if r.voter = req.Voter; r.voter != nil {
+		if err := r.exportVoter(ctx); err != nil {
+			return err
+		}
+	}
 	for _, where := range req.From {
 		d, err := backup.OpenPlace(ctx, &r.Node, where, nil)
 		if err != nil {
@@ -213,6 +225,7 @@ func (r *rebuild) openSources(ctx context.Context, req RestoreRequest) error {
 	switch {
 	case len(req.Drives) > 0:
 		return r.findDrives(ctx, req.Drives)
+	case r.voter != nil: // its drives must be found, since they become local ones
 	case len(req.From) > 0:
 		return nil
 	case r.Config.Engine.Shared():
@@ -229,7 +242,7 @@ func (r *rebuild) openSources(ctx context.Context, req RestoreRequest) error {
 
 // recorded returns the locations of the drives in the present metadata, except those with another history.
 func (r *rebuild) recorded(ctx context.Context) (places []string, err error) {
-	e, err := r.bare().Pebble(ctx)
+	e, err := pebble.Open(r.PebbleOptions(r.presentDir()))
 	if err != nil {
 		return nil, fsapi.Errorf(fsapi.KindOf(err), "the present metadata does not say which drives there are: name them with --drive: %w", err)
 	}
@@ -244,8 +257,13 @@ func (r *rebuild) recorded(ctx context.Context) (places []string, err error) {
 	}
 	recs, err := m.Drives(ctx)
 	for _, rec := range recs {
-		if rec.Kind != drives.KindNode && !ledger.Record(rec.ID).Preserved() { // other nodes cannot be reached without metadata
+		node, path, _ := drives.SplitNodePath(rec.Where)
+		switch {
+		case ledger.Record(rec.ID).Preserved():
+		case rec.Kind != drives.KindNode:
 			places = append(places, rec.Where)
+		case r.voter != nil && node == r.voter.Name(): // other nodes cannot be reached without metadata
+			places = append(places, path)
 		}
 	}
 	return places, err

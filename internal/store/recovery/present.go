@@ -74,7 +74,7 @@ func (r *rebuild) openDirectory(ctx context.Context, dir string) (*state, error)
 
 // openNewestCopy reads the newest metadata on drives into a scratch directory.
 func (r *rebuild) openNewestCopy(ctx context.Context, from []drive.Drive) (*state, error) {
-	scratch := &readonly.Scratch{FS: r.FS, Dir: r.Dir.Meta() + ".newest", User: "the restore", Log: r.Log}
+	scratch := &readonly.Scratch{FS: r.FS, Dir: r.Dir.NewestMeta(), User: "the restore", Log: r.Log}
 	e, err := scratch.Empty()
 	if err != nil {
 		return nil, err
@@ -98,7 +98,7 @@ func (r *rebuild) openNewestCopy(ctx context.Context, from []drive.Drive) (*stat
 // without an error.
 func (r *rebuild) openPresent(ctx context.Context, after clock.Stamp) error {
 	r.OnClose(r.closePresent)
-	local, localErr := r.openDirectory(ctx, r.Dir.Meta())
+	local, localErr := r.openDirectory(ctx, r.presentDir())
 	copies := slices.Concat(r.backups, r.visible.drives())
 	if r.present = local; localErr == nil {
 		// Metadata that was just restored is newer than all copies, whatever their dates.
@@ -107,6 +107,9 @@ func (r *rebuild) openPresent(ctx context.Context, after clock.Stamp) error {
 		}
 		copies = slices.DeleteFunc(copies, local.preserves)
 		oldImage := slices.ContainsFunc(r.visible.found, func(p probeResult) bool { return !local.hasUsed(p.drive.Info().ID, p.generation) })
+		if r.voter != nil { // its log is newer than any copy, unless it has fallen behind
+			local.stamp, oldImage = r.voterEnd, false
+		}
 		if !oldImage {
 			after = max(after, local.stamp)
 		}

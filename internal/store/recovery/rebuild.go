@@ -19,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv/mem"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
@@ -89,10 +90,12 @@ type rebuild struct {
 	gap        *checkpoint.Gap // at which the metadata ends; nil: none
 	journalGap error           // the same for a store in a bucket
 
-	visible  *finder // has the drives of finder, and those that are only read; see lookAround
-	present  *state  // the metadata that is replaced; nil: unknown
-	replaced string  // see replacedMeta
-	undoable bool    // the staged metadata has a new undoRecord
+	voter    Voter       // nil: the data directory is not a voter's
+	voterEnd clock.Stamp // of the last batch in its log
+	visible  *finder     // has the drives of finder, and those that are only read; see lookAround
+	present  *state      // the metadata that is replaced; nil: unknown
+	replaced string      // see replacedMeta
+	undoable bool        // the staged metadata has a new undoRecord
 	pending  pendingRecord
 	current  bool // the metadata has not gone back, so there is nothing to adopt
 }
@@ -198,7 +201,7 @@ func (r *rebuild) readRecords(ctx context.Context) (res readonly.Restored, recs 
 	}
 	job := readonly.Restore{From: r.finder.drives(), StoreKey: r.Keys.StoreKey(), Complete: (*checkpoint.Restored).Whole}
 	job.Each = func(b kv.Batch) error {
-		b.Ops = slices.DeleteFunc(slices.Clone(b.Ops), func(op kv.Op) bool { return !meta.IsDriveKey(op.Key) && !meta.IsSettingKey(op.Key, "cluster") })
+		b.Ops = slices.DeleteFunc(slices.Clone(b.Ops), func(op kv.Op) bool { return !meta.IsDriveKey(op.Key) && !meta.IsSettingKey(op.Key, clusterSettings) })
 		return replayInto(ctx, e)(b)
 	}
 	err = drives.Reporting(ctx, r.progress("verify metadata"), func(ctx context.Context, bytes *atomic.Int64) (err error) {

@@ -141,6 +141,11 @@ func (r *rebuild) seal(ctx context.Context, s *staged, p procedure) error {
 	if err := drives.ResetClaims(ctx, s.engine); err != nil {
 		return err
 	}
+	for _, d := range s.pending.Drives {
+		if err := drives.ExpectDrive(ctx, s.meta, d.ID); err != nil {
+			return err
+		}
+	}
 	return r.recordUndo(ctx, s)
 }
 

@@ -88,7 +88,9 @@ func (r *rebuild) recordUndo(ctx context.Context, s *staged) error {
 			s.undo.Keys[v.ID] = v.Versions[0].Number
 		}
 	}
-	if err := s.meta.SetBaseline(ctx, isCarried); err != nil {
+	// The cluster's settings get no baseline, so that an undo always keeps the present leader and terms.
+	revertible := func(setting string) bool { return isCarried(setting) && !strings.HasPrefix(setting, clusterSettings) }
+	if err := s.meta.SetBaseline(ctx, revertible); err != nil {
 		return err
 	}
 	return s.meta.PutSettingJSON(ctx, undoSetting, s.undo)
@@ -181,7 +183,7 @@ func (u *undo) adjust(ctx context.Context, s *staged) error {
 	selected := func(setting string) bool { // a returned drive is no longer the one with another history
 		return isCarried(setting) && !slices.ContainsFunc(u.returned, func(d drive.Drive) bool { return setting == "drive.generation."+d.Info().ID.String() })
 	}
-	if err := u.carry(ctx, s, selected, true); err != nil {
+	if err := u.carry(ctx, s, selected, u.last.Time); err != nil {
 		return err
 	}
 	copies := &lateFiles{meta: s.meta, dir: "before-undo-" + datadir.Timestamp(u.Clock.Now())}
@@ -242,10 +244,15 @@ func (u *undo) rescue(ctx context.Context, copies *lateFiles, v meta.Volume, f *
 // copyBatchBytes bounds a transaction of copyKeys.
 const copyBatchBytes = 1 << 20
 
+// scanner is a kv.Reader or a kv.StoreReader.
+type scanner interface {
+	Scan(from, to []byte, fn func(key, value []byte) (more bool, err error)) error
+}
+
 // copyKeys fills an empty engine.
-func copyKeys(ctx context.Context, from kv.Reader, to kv.Engine) error {
+func copyKeys(ctx context.Context, from scanner, to kv.Engine) error {
 	apply, batch, size := replayInto(ctx, to), kv.Batch{}, 0
-	err := from.Scan([]byte{0}, nil, func(k, v []byte) (bool, error) {
+	err := from.Scan([]byte{0}, []byte{kv.Reserved}, func(k, v []byte) (bool, error) {
 		op := kv.Op{Kind: kv.OpPut, Key: bytes.Clone(k), Value: bytes.Clone(v)}
 		if meta.IsCounter(k) {
 			op = kv.Op{Kind: kv.OpAdd, Key: op.Key, Delta: kv.DecodeCounter(v)}

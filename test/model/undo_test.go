@@ -1,0 +1,99 @@
+//go:build linux
+
+package model
+
+import (
+	"bytes"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// undoRollback rolls the metadata back, deletes all that it can there, collects the garbage and undoes the rollback. The server
+// ends as s.how says. All files must be as before, and one that was written in between must be in lost+found.
+func undoRollback(w *world, s step) error {
+	const later, between = "/one/newer", "/between"
+	if w.retained(later) {
+		return errSkip
+	}
+	detachRemotes(w)
+	if err := flush(w, s); err != nil {
+		return err
+	}
+	at, err := serverTime(w)
+	if err != nil {
+		return err
+	}
+	if err := put(w, step{door: "rest", path: later, size: 600_000, salt: 7000 + s.n}); err != nil {
+		return err
+	}
+	if err := end(w, w.front, s.how); err != nil {
+		return err
+	}
+	w.rebuilt = true
+	// The upload may have replaced a file, whose content can be gone already.
+	if err := tolerateProblems(metaRestore(w, "--at", at.Format(time.RFC3339Nano), "--lose-retained")); err != nil {
+		return err
+	}
+	if err := start(w, w.front); err != nil {
+		return err
+	}
+	rest, written := restDoor{w}, &file{data: content(8000+s.n, 600_000)}
+	for _, p := range sorted(w.files) {
+		_ = rest.truncate(p, 0) // unlike a removal, it skips the trash; the file may be retained, or too new
+	}
+	if err := rest.put(between, written.data); err != nil {
+		return err
+	}
+	if err := collect(w, s); err != nil {
+		return err
+	}
+	w.front.stop(syscall.SIGTERM)
+	if err := metaRestore(w, "--undo"); err != nil {
+		return violated("undo", "%v", err)
+	}
+	if err := start(w, w.front); err != nil {
+		return err
+	}
+	if err := collect(w, s); err != nil {
+		return err
+	}
+	if err := findRescued(w, between, written); err != nil {
+		return err
+	}
+	if err := removeTree(w, lostAndFound); err != nil {
+		return err
+	}
+	return readBack(w)
+}
+
+func metaRestore(w *world, flags ...string) error {
+	return w.front.command(append([]string{"meta", "restore", "--config", w.front.config()}, flags...)...)
+}
+
+// serverTime reads the server's clock, which a story may have set.
+func serverTime(w *world) (time.Time, error) {
+	const probe = "/now"
+	if err := (restDoor{w}).put(probe, nil); err != nil {
+		return time.Time{}, err
+	}
+	attr, err := w.stat(probe)
+	if err != nil {
+		return time.Time{}, err
+	}
+	return attr.Mtime, restDoor{w}.remove(probe)
+}
+
+func findRescued(w *world, path string, want *file) error {
+	rest := restDoor{w}
+	found, err := rest.list(lostAndFound)
+	for _, p := range found {
+		if strings.HasPrefix(p, lostAndFound+"/before-undo-") && strings.HasSuffix(p, path) {
+			if got, err := rest.read(p); err != nil || !bytes.Equal(got, want.data) {
+				return violated("undo", "%s is not what was written before the undo (%v)", p, err)
+			}
+			return nil
+		}
+	}
+	return violated("undo", "%s was written before the undo, and is not among %v (%v)", path, found, err)
+}
