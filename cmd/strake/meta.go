@@ -198,6 +198,7 @@ type metaRestoreCmd struct {
 	DryRun bool     `help:"Show what would be restored and which files would be lost, and change nothing."`
 
 	LoseRetained bool `help:"Restore even if files under retention, or their protection, are lost by it. They are listed."`
+	AcceptLoss   bool `help:"Undo even if the quarantine has ended, and the content of some files is gone."`
 }
 
 // absolute makes local paths absolute, and leaves URLs unchanged.

@@ -181,7 +181,8 @@ func (c *metaRestoreCmd) restore(g *globals, vet recovery.Vet, cfg config.Config
 	v := &checkPrinter{g: g, bar: newProgress(g)}
 	defer v.bar.clear()
 	req := recovery.RestoreRequest{
-		At: c.At.Time, Undo: c.Undo, From: from.backups, Drives: from.drives, DryRun: c.DryRun, LoseRetained: c.LoseRetained, Ask: passwordPrompt(), Vet: vet,
+		At: c.At.Time, Undo: c.Undo, From: from.backups, Drives: from.drives, DryRun: c.DryRun,
+		LoseRetained: c.LoseRetained, AcceptLoss: c.AcceptLoss, Ask: passwordPrompt(), Vet: vet,
 	}
 	if c.goesBack() {
 		if err := withVoter(cfg, &req); err != nil {

@@ -206,7 +206,7 @@ var layers = []layer{
 	{pkg: "store/backup", imports: "store/datadir store/drives", below: true},
 	{pkg: "store/volumes", imports: "store/datadir store/drives store/backup", below: true},
 	{pkg: "store", imports: "store/billing store/datadir store/tokens store/drives store/backup store/volumes", below: true},
-	{pkg: "store/recovery", imports: "store store/datadir store/drives store/backup store/kit store/readonly store/volumes", below: true},
+	{pkg: "store/recovery", imports: "store store/datadir store/drives store/backup store/kit store/readonly store/tokens store/volumes", below: true},
 
 	// Several nodes.
 	{pkg: "cluster/replica", imports: "vfs vfs/local backend/meta backend/blob backend/kv"},

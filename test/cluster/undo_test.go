@@ -75,7 +75,7 @@ func TestUndoInGroup(t *testing.T) {
 	n.voters(3, all...)
 	one.run("cluster", "group", "add")
 	leader := func() *machine { return named(all, n.groups(1, all...)[0].Leader) }
-	leader().in(1).run("volume", "create", "far", "--policy", "copies=hot:2")
+	leader().run("volume", "create", "far", "--group", "1", "--policy", "copies=hot:2")
 	early, late := n.file(2<<20), n.file(2<<20)
 	one.run("put", early, "/early", "--volume", "far")
 	one.run("flush", "--copies")

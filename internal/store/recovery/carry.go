@@ -33,6 +33,7 @@ var carriedSettings = []string{
 	clusterSettings, // members, removed nodes, invitations, terms
 	"config.shared", // exports and identity providers, among others
 	"drive.",        // bucket keys, generations, removals
+	"handed-over/",  // a volume stays read-only once another site has taken it over
 	"damaged/",      // parts that must not count as copies
 	"job/",          // such as the evacuation of a drive
 }
@@ -43,9 +44,23 @@ func isCarried(setting string) bool {
 	return slices.ContainsFunc(carriedSettings, hasPrefix) && !hasPrefix("cluster.group.")
 }
 
-// carry copies into s what it keeps of r.present. selected chooses the settings. For an undo, since is the time of the last restore,
-// and only the access rights that were changed after it are kept. Otherwise it is zero.
-func (r *rebuild) carry(ctx context.Context, s *staged, selected func(string) bool, since time.Time) error {
+// carrying says what carry copies.
+type carrying struct {
+	selected func(setting string) bool
+	// since is zero, except in an undo. That keeps only the settings and rights that were changed after the last restore.
+	since time.Time
+	// locations is set if the present metadata knows better where the data is. Otherwise adoption finds what has moved.
+	locations bool
+}
+
+// carry copies into s what it keeps of r.present.
+func (r *rebuild) carry(ctx context.Context, s *staged, what carrying) error {
+	if err := r.keepMovedVolumes(ctx, s); err != nil {
+		return err
+	}
+	if err := r.warnOfRoles(ctx, s); err != nil {
+		return err
+	}
 	c := meta.Carry{From: r.present.view, To: s.meta}
 	former, err := s.meta.Drives(ctx)
 	if err != nil {
@@ -54,11 +69,13 @@ func (r *rebuild) carry(ctx context.Context, s *staged, selected func(string) bo
 	if err := c.Numbers(ctx); err != nil {
 		return err
 	}
-	if err := c.Settings(ctx, selected, !since.IsZero()); err != nil {
+	if err := c.Settings(ctx, what.selected, !what.since.IsZero()); err != nil {
 		return err
 	}
-	if err := c.Locations(ctx); err != nil {
-		return err
+	if s.carried = what.locations; s.carried {
+		if err := c.Locations(ctx); err != nil {
+			return err
+		}
 	}
 	if err := r.reconcileDrives(ctx, s, former); err != nil {
 		return err
@@ -66,10 +83,46 @@ func (r *rebuild) carry(ctx context.Context, s *staged, selected func(string) bo
 	if err := c.ForgetRemovedDrives(ctx); err != nil {
 		return err
 	}
-	return c.DirectoryXattrs(ctx, since, map[string]func(restored, present []byte) []byte{
+	return c.DirectoryXattrs(ctx, what.since, map[string]func(restored, present []byte) []byte{
 		vfs.BucketPolicyXattr: func(_, present []byte) []byte { return present },
 		vfs.BucketXattr:       withPresentAccess,
 	})
+}
+
+// warnOfRoles warns of restored volumes that have since become the replica of another site, or moved to another group.
+func (r *rebuild) warnOfRoles(ctx context.Context, s *staged) error {
+	elsewhere := map[string]bool{}
+	err := r.present.meta.Settings(ctx, "volume.elsewhere.", func(_ string, value []byte) bool {
+		var route struct{ Name string }
+		if json.Unmarshal(value, &route) == nil {
+			elsewhere[route.Name] = true
+		}
+		return true
+	})
+	if err != nil {
+		return err
+	}
+	restored, err := s.meta.Volumes(ctx)
+	if err != nil {
+		return err
+	}
+	for _, v := range restored {
+		follows, err := hasSetting(ctx, r.present.meta, fmt.Sprint("replica/", v.ID))
+		if err != nil {
+			return err
+		}
+		followed, err := hasSetting(ctx, s.meta, fmt.Sprint("replica/", v.ID))
+		switch {
+		case err != nil:
+			return err
+		case v.Deleting:
+		case follows && !followed:
+			s.Warnings = append(s.Warnings, "volume "+v.Name+" has become a replica since, and is writable again: keep clients off it while the other site is in use")
+		case elsewhere[v.Name]:
+			s.Warnings = append(s.Warnings, "volume "+v.Name+" has moved to another metadata group since, which has its content: choose a time after the move")
+		}
+	}
+	return nil
 }
 
 // bucketAccessFields are the JSON fields of access.Rules.

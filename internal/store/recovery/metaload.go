@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"time"
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/rollback"
@@ -88,7 +87,7 @@ func (r *rebuild) adjustLoaded(ctx context.Context, s *staged) error {
 	if newer, err := r.present.succeeds(ctx, s.meta); err != nil || !newer {
 		return err
 	}
-	if err := r.carry(ctx, s, isCarried, time.Time{}); err != nil {
+	if err := r.carry(ctx, s, carrying{selected: isCarried, locations: true}); err != nil {
 		return err
 	}
 	return r.abandon(ctx, s, r.visible.drives())

@@ -34,6 +34,8 @@ type RestoreRequest struct {
 	DryRun bool
 	// LoseRetained allows a restore that drops files under retention, or weakens their protection.
 	LoseRetained bool
+	// AcceptLoss allows an undo for which some content is no longer kept.
+	AcceptLoss bool
 	// Ask prompts for the password if one is needed and none is configured; nil: there is no terminal.
 	Ask     func() ([]byte, error)
 	Vet     Vet
@@ -65,7 +67,6 @@ func MetaRestore(ctx context.Context, open Opener, cfg config.Config, req Restor
 	if req.Undo && !req.At.IsZero() {
 		return out, fsapi.Errorf(fsapi.Invalid, "--undo goes back to the state before the last restore: leave out --at")
 	}
-	r.current = req.Undo || !req.At.IsZero()
 	r.chosen = true
 	if req.DryRun {
 		r.beginDryRun()
@@ -110,7 +111,7 @@ func (r *rebuild) restoreAt(ctx context.Context, req RestoreRequest) (out Restor
 		}
 		return r.adjustChosen(ctx, s, req)
 	}
-	accepted := consent{gap: true, retained: req.LoseRetained}
+	accepted := consent{gap: true, retained: req.LoseRetained, expired: req.AcceptLoss}
 	return r.replace(ctx, procedure{load: load, adjust: adjust, consent: accepted, install: r.saveKeyring, dryRun: req.DryRun})
 }
 
@@ -159,7 +160,7 @@ func (r *rebuild) compareWithPresent(ctx context.Context, s *staged) error {
 	}
 	// With the newest state of named drives, the operator has chosen another history, and not an earlier time.
 	if goesBack := s.rollback || len(r.backups) > 0; goesBack && knowsMore {
-		if err := r.carry(ctx, s, isCarried, time.Time{}); err != nil {
+		if err := r.carry(ctx, s, carrying{selected: isCarried, locations: true}); err != nil {
 			return err
 		}
 	}
@@ -187,7 +188,7 @@ func (r *rebuild) adjustChosen(ctx context.Context, s *staged, req RestoreReques
 	if err := r.lookAround(ctx, s.meta); err != nil {
 		return err
 	}
-	if err := s.noteMissing(ctx, r.visible); err != nil || !req.DryRun {
+	if err := s.noteMissing(ctx, r.visible); err != nil || !req.DryRun && !s.expired {
 		return err
 	}
 	return r.surveyContent(ctx, s, r.visible.drives())

@@ -3,11 +3,13 @@ package recovery
 import (
 	"cmp"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
@@ -25,7 +27,7 @@ type Plan struct {
 	Rescued   FileList `json:"rescued,omitzero"`
 	RescuedTo string   `json:"rescued_to,omitempty"`
 	// Gone are the restored files with content that no drive has. Unchecked are those that need a Missing drive. Only a
-	// dry run and a recovery that asks first fill them; otherwise the check after the restore names such files.
+	// dry run and a restore that must ask first fill them; otherwise the check after the restore names such files.
 	Gone      FileList `json:"gone,omitzero"`
 	Unchecked FileList `json:"unchecked,omitzero"`
 
@@ -38,6 +40,7 @@ type Plan struct {
 	Warnings []string `json:"warnings,omitempty"`
 
 	gap        *checkpoint.Gap // in the metadata on the drives
+	expired    bool            // an undo whose data is no longer kept in quarantine
 	journalGap error           // in the journal of a store in a bucket
 }
 
@@ -84,6 +87,7 @@ type consent struct {
 	gap          bool // the metadata on the drives ends at a gap
 	irreversible bool // no checkpoint is left, or a store in a bucket goes back to before a gap
 	retained     bool // files under retention, or their protection, are lost
+	expired      bool // an undo brings back files whose content has left the quarantine
 	// ask lets the user confirm a plan that the fields above allow. It may be nil.
 	ask func(*Plan) error
 }
@@ -100,6 +104,10 @@ func (c consent) check(p *Plan) error {
 		return fsapi.Errorf(fsapi.Immutable,
 			"the restore would remove these files under retention, or their protection:%s\nNothing was changed. Restore a later moment; "+
 				"or copy the files out, and repeat the command with --lose-retained", loss.Lines(drives.MaxFilesInMessage))
+	case p.expired && p.Gone.Count > 0 && !c.expired:
+		files := strings.Join(p.Gone.firstLines("", drives.MaxFilesInMessage), "\n")
+		return fsapi.Errorf(fsapi.NotExist, "the quarantine has ended, and no drive has the content of these files any more:%s\n"+
+			"Nothing was changed. To undo the restore without them, add --accept-loss", inert.Lines(files))
 	case c.ask != nil:
 		return c.ask(p)
 	}

@@ -99,13 +99,16 @@ func (r *rebuild) openNewestCopy(ctx context.Context, from []drive.Drive) (*stat
 func (r *rebuild) openPresent(ctx context.Context, after clock.Stamp) error {
 	r.OnClose(r.closePresent)
 	local, localErr := r.openDirectory(ctx, r.presentDir())
-	copies := slices.Concat(r.backups, r.visible.drives())
+	copies := r.visible.drives()
 	if r.present = local; localErr == nil {
 		// Metadata that was just restored is newer than all copies, whatever their dates.
 		if justRestored, err := drives.Unserved(ctx, local.meta); err != nil || justRestored {
 			return err
 		}
-		copies = slices.DeleteFunc(copies, local.preserves)
+		missedByRecovery := func(d drive.Drive) bool {
+			return local.preserves(d) || local.ledger.Record(d.Info().ID).Fork.Stamp != 0
+		}
+		copies = slices.DeleteFunc(copies, missedByRecovery)
 		oldImage := slices.ContainsFunc(r.visible.found, func(p probeResult) bool { return !local.hasUsed(p.drive.Info().ID, p.generation) })
 		if r.voter != nil { // its log is newer than any copy, unless it has fallen behind
 			local.stamp, oldImage = r.voterEnd, false
@@ -114,7 +117,11 @@ func (r *rebuild) openPresent(ctx context.Context, after clock.Stamp) error {
 			after = max(after, local.stamp)
 		}
 	}
-	if r.newestHead(ctx, copies).Stamp <= after {
+	end := r.newestHead(ctx, copies).Stamp
+	if backedUp := r.newestHead(ctx, r.backups).Stamp; backedUp > end { // a backup may count its own epochs, so the two do not mix
+		copies, end = r.backups, backedUp
+	}
+	if end <= after {
 		if errors.Is(localErr, fsapi.NotExist) {
 			return nil
 		}
@@ -178,7 +185,7 @@ func (f *finder) fork() *finder {
 // since, as when the data directory is an old image.
 func (s *state) hasUsed(id fsapi.DriveID, generation uint64) bool {
 	rec := s.ledger.Record(id)
-	return rec.Form == 0 || rec.Preserved() || generation <= rec.Next
+	return rec.Form == 0 || rec.Preserved() || rec.Fork.Stamp != 0 || generation <= rec.Next
 }
 
 // succeeds reports whether s has used each drive at least as recently as m has. Dates cannot tell: an old image that was

@@ -46,6 +46,7 @@ type staged struct {
 	end    checkpoint.Restored
 
 	rollback bool        // the operator gives up later changes on purpose
+	carried  bool        // it has the present locations of all data
 	undo     *undoRecord // nil: no other history is known, so there is nothing to undo
 	pending  pendingRecord
 }
@@ -118,7 +119,7 @@ func (r *rebuild) plan(ctx context.Context, s *staged, p procedure) (err error) 
 
 // seal writes into the staged metadata all that must be there from the moment of the commit.
 func (r *rebuild) seal(ctx context.Context, s *staged, p procedure) error {
-	if err := s.meta.RecordRewind(ctx, meta.Rewind{Rollback: s.rollback, Hold: s.undo != nil}); err != nil {
+	if err := s.meta.RecordRewind(ctx, meta.Rewind{Rollback: s.rollback, Hold: s.undo != nil || s.gap != nil || s.rollback}); err != nil {
 		return err
 	}
 	if p.automatic {

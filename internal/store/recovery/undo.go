@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/keyring"
@@ -36,6 +37,8 @@ type undoRecord struct {
 	Epoch uint64 `json:"epoch,string,omitempty"`
 	// Keys is the oldest data key that each volume had. The abandoned history may need it.
 	Keys map[fsapi.VolumeID]fsapi.KeyVersion `json:"keys,omitempty"`
+	// Carried is set if the restore took over the abandoned history's locations of data, so that its own are the newer ones.
+	Carried bool `json:"carried,omitempty"`
 	// Generation is that of the keyring at the restore.
 	Generation uint64 `json:"generation,string"`
 }
@@ -50,7 +53,7 @@ func (r *rebuild) abandon(ctx context.Context, s *staged, from []drive.Drive) er
 	if r.Config.Engine.Shared() { // the target was empty
 		return nil
 	}
-	rec := undoRecord{AsOf: s.As, Epoch: r.newestHead(ctx, from).Epoch}
+	rec := undoRecord{AsOf: s.As, Carried: s.carried, Epoch: r.newestHead(ctx, from).Epoch}
 	if s.gap != nil {
 		rec.Epoch = max(rec.Epoch, s.gap.Epoch)
 	}
@@ -65,9 +68,14 @@ func (r *rebuild) abandon(ctx context.Context, s *staged, from []drive.Drive) er
 			return err
 		}
 		if repeated := unserved && found && !s.pending.Undo && last.AsOf.Equal(s.As); repeated {
-			rec = last // as after Ctrl-C: the undo must lead to the state before the first attempt
-		} else if unserved {
+			s.undo = &last // as after Ctrl-C: the undo must lead to the state before the first attempt
+			return nil
+		}
+		if unserved {
 			rec.Epoch = 0 // the drives never got the present metadata
+		}
+		if found && !s.pending.Undo && r.Clock.Now().Sub(last.Time) < upkeep.QuarantineTime {
+			s.Warnings = append(s.Warnings, "an undo takes back only this restore. For the state before the previous one, use --at "+last.Time.Format(time.RFC3339Nano))
 		}
 	}
 	if rec.Kept != "" || rec.Epoch != 0 {
@@ -160,7 +168,7 @@ func (u *undo) load(ctx context.Context, s *staged) error {
 		}
 		u.notify(fmt.Sprintf("reading the previous metadata from the drives: %v", err))
 	} else {
-		u.returned = slices.DeleteFunc(u.visible.drives(), func(d drive.Drive) bool { return !u.present.preserves(d) })
+		u.returned = slices.DeleteFunc(u.visible.drives(), func(d drive.Drive) bool { return !u.hasReturned(ctx, d) })
 	}
 	if len(u.returned) > 0 {
 		return u.loadLog(ctx, s, u.returned, checkpoint.Restore)
@@ -169,7 +177,21 @@ func (u *undo) load(ctx context.Context, s *staged) error {
 		func(ctx context.Context, from []drive.Drive, key []byte, apply func(kv.Batch) error) (checkpoint.Restored, error) {
 			return checkpoint.RestoreEpoch(ctx, from, key, u.last.Epoch, apply)
 		})
-	return fsapi.Wrap(fsapi.KindOf(err), err, "read the metadata from before the restore of "+u.last.Time.Format(time.RFC3339))
+	if err != nil {
+		return fsapi.Wrap(fsapi.KindOf(err), err, "read the metadata from before the restore of "+u.last.Time.Format(time.RFC3339))
+	}
+	if u.last.Kept == "" && !s.end.Stamp.Time().After(u.last.AsOf) {
+		return fsapi.Errorf(fsapi.NotExist, "the drives that were found have nothing that the recovery has left out, and nothing was changed. "+
+			"Connect those that were missing to this machine, and repeat the command")
+	}
+	return nil
+}
+
+// hasReturned reports whether a drive has not been claimed since the last restore, and has later metadata than that has seen.
+func (u *undo) hasReturned(ctx context.Context, d drive.Drive) bool {
+	fork, head := u.present.ledger.Record(d.Info().ID).Fork, u.newestHead(ctx, []drive.Drive{d})
+	newer := u.present.preserves(d) || fork.Stamp != 0 && head.Stamp > fork.Stamp
+	return newer && head.Epoch >= u.last.Epoch
 }
 
 // adjust implements procedure.adjust.
@@ -183,11 +205,19 @@ func (u *undo) adjust(ctx context.Context, s *staged) error {
 	selected := func(setting string) bool { // a returned drive is no longer the one with another history
 		return isCarried(setting) && !slices.ContainsFunc(u.returned, func(d drive.Drive) bool { return setting == "drive.generation."+d.Info().ID.String() })
 	}
-	if err := u.carry(ctx, s, selected, u.last.Time); err != nil {
+	timeline, err := u.present.meta.Timeline(ctx)
+	if err != nil {
+		return err
+	}
+	s.expired = !timeline.Hold.Active()
+	if !u.last.Carried { // all tokens are one setting, so a change of any keeps the present list
+		s.Warnings = append(s.Warnings, "a token that was revoked only in the restored history may still be valid: check 'strake token list'")
+	}
+	if err := u.carry(ctx, s, carrying{selected: selected, since: u.last.Time, locations: u.last.Carried}); err != nil {
 		return err
 	}
 	copies := &lateFiles{meta: s.meta, dir: "before-undo-" + datadir.Timestamp(u.Clock.Now())}
-	err := u.compareFiles(ctx, s, func(v meta.Volume, f *meta.RemainingFile) bool {
+	err = u.compareFiles(ctx, s, func(v meta.Volume, f *meta.RemainingFile) bool {
 		if !f.Ctime.After(u.last.Time) { // the restore has brought it back, and nobody has changed it since
 			return false
 		}

@@ -75,21 +75,26 @@ func ignoreEvents(api.FsckEvent) error { return nil }
 
 // With the data directory's metadata gone, the drives tell what was revoked, and have what an undo needs.
 func TestGoingBackKeepsRevocations(t *testing.T) {
-	for _, how := range []string{"restore", "load"} {
+	for _, how := range []string{"restore", "backup", "load"} {
 		t.Run(how, func(t *testing.T) {
 			r, ctx := newStoreRig(t), t.Context()
 			var dump bytes.Buffer
+			backup := t.TempDir()
 			r.serve(func(n *store.Store) {
 				r.setRootXattrs(n, publicBucket)
 				r.must(n.Meta.Dump(ctx, &dump))
+				r.must(n.Backups.Take(ctx, api.MetaBackup{To: backup}, func(api.MetaBackupEvent) error { return nil }))
 			})
 			at := time.Now()
 			r.serve(func(n *store.Store) { r.setRootXattrs(n, privateBucket) })
 			r.must(os.RemoveAll(datadir.Layout{Path: r.cfg.Data.Dir}.Meta()))
 			var err error
-			if how == "load" {
+			switch how {
+			case "load":
 				_, err = MetaLoad(ctx, r.cfg, &dump, nil)
-			} else {
+			case "backup":
+				_, err = MetaRestore(ctx, openExisting, r.cfg, RestoreRequest{From: []string{backup}}, ignoreEvents)
+			default:
 				_, err = MetaRestore(ctx, openExisting, r.cfg, RestoreRequest{At: at}, ignoreEvents)
 			}
 			r.must(err)
@@ -134,6 +139,11 @@ func TestStartFinishesRestore(t *testing.T) {
 
 // A recovery has missed the drive with the newest metadata. When that returns, an undo continues from it.
 func TestUndoRecoveryWithReturnedDrive(t *testing.T) {
+	t.Run("seen by a server", func(t *testing.T) { testUndoWithReturnedDrive(t, true) })
+	t.Run("just plugged in", func(t *testing.T) { testUndoWithReturnedDrive(t, false) })
+}
+
+func testUndoWithReturnedDrive(t *testing.T, served bool) {
 	r, ctx := newStoreRig(t), t.Context()
 	without := func(d config.Drive, fn func()) {
 		r.must(os.Rename(d.Path, d.Path+".away"))
@@ -143,8 +153,16 @@ func TestUndoRecoveryWithReturnedDrive(t *testing.T) {
 	r.serve(func(n *store.Store) { r.setRootXattrs(n, publicBucket) })
 	without(r.cfg.Drives[0], func() { r.serve(func(n *store.Store) { r.setRootXattrs(n, privateBucket) }) })
 	r.must(os.RemoveAll(datadir.Layout{Path: r.cfg.Data.Dir}.Meta()))
-	without(r.cfg.Drives[1], func() { r.must(Rebuild(ctx, openExisting, r.cfg, RebuildRequest{}, ignoreEvents)) })
-	r.serve(func(n *store.Store) { r.wantRootXattrs(n, publicBucket) })
+	without(r.cfg.Drives[1], func() {
+		r.must(Rebuild(ctx, openExisting, r.cfg, RebuildRequest{}, ignoreEvents))
+		r.serve(func(n *store.Store) { r.wantRootXattrs(n, publicBucket) })
+		if _, err := MetaRestore(ctx, openExisting, r.cfg, RestoreRequest{Undo: true}, ignoreEvents); !errors.Is(err, fsapi.NotExist) {
+			t.Fatalf("an undo without the drive: %v", err)
+		}
+	})
+	if served {
+		r.serve(func(n *store.Store) { r.wantRootXattrs(n, publicBucket) })
+	}
 	_, err := MetaRestore(ctx, openExisting, r.cfg, RestoreRequest{Undo: true}, ignoreEvents)
 	r.must(err)
 	r.serve(func(n *store.Store) {
