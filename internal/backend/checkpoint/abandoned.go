@@ -81,8 +81,25 @@ func (s *Shipper) abandon(epoch uint64) {
 	s.abandoned = append(s.abandoned, pin{epoch, s.o.Ages.Or(clock.Real)().Wall.Unix()})
 }
 
+// ReleasePins makes the abandoned epochs ordinary history, which gives way on a full drive. An unavailable drive keeps its pins.
+func (s *Shipper) ReleasePins(ctx context.Context) error {
+	if err := lock(ctx, s.logMu); err != nil {
+		return err
+	}
+	defer unlock(s.logMu)
+	s.released = slices.Clone(s.abandoned)
+	for _, p := range s.drives {
+		s.released = append(s.released, p.pins...)
+	}
+	if len(s.released) == 0 {
+		return nil
+	}
+	return s.awaitDrives(ctx, func(p *driveState) bool { return p.copyingBase }) // that can take hours
+}
+
+// pinExpired REQUIRES logMu.
 func (s *Shipper) pinExpired(p pin) bool {
-	return time.Unix(p.since, 0).Before(s.o.Ages.Or(clock.Real)().Cutoff(s.o.AbandonedAge))
+	return slices.Contains(s.released, p) || time.Unix(p.since, 0).Before(s.o.Ages.Or(clock.Real)().Cutoff(s.o.AbandonedAge))
 }
 
 // outrankAbandoned begins an epoch above those of other histories on the drive, and then returns errLogChanged. Otherwise a

@@ -61,6 +61,9 @@ func TestAbandonedEpochIsKeptForItsTime(t *testing.T) {
 			if kept() != len(log) {
 				t.Fatalf("the drive has %q, want also %q", d.names(Prefix), log)
 			}
+			if s.Status().Drives[0].HistoryBytes == 0 {
+				t.Error("the status does not count the pinned blobs")
+			}
 
 			must(t, w.shipper(after(DefaultAbandonedAge+time.Hour)).Flush(ctx))
 			if kept() > 0 || len(d.names(Prefix+"pin/")) > 0 {

@@ -369,7 +369,9 @@ func (j *catchUpPass) deleteExpired(ctx context.Context) error {
 		history[o], p.blobs[o] = b, b
 	}
 	expired, left := keep.expiredBlobs(history)
+	due := p.sizeOf(expired)
 	expired = j.withoutPinned(expired)
+	left.bytes += due - p.sizeOf(expired)
 	if isBucket(p.d) && !j.full && len(expired) < mergedPerDelete && !slices.ContainsFunc(expired, func(o blobID) bool {
 		return o.kind != kindGroup || o.epoch != keep.base.epoch || o.last <= keep.base.last
 	}) {

@@ -59,6 +59,14 @@ func (p *driveState) has(o blobID) bool {
 	return ok
 }
 
+// sizeOf returns the total bytes of some of the drive's blobs.
+func (p *driveState) sizeOf(list []blobID) (bytes int64) {
+	for _, o := range list {
+		bytes += p.blobs[o].size
+	}
+	return bytes
+}
+
 func (p *driveState) markFailed(err error) {
 	p.err, p.listed, p.epoch, p.keyring = err, false, 0, ""
 	p.full = p.full || fsapi.KindOf(err) == fsapi.NoSpace

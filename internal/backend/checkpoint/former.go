@@ -63,7 +63,7 @@ func (f Formers) moving() string {
 // moves nothing if storeKey opens all that is there. It returns the directory that it has filled, or "". No Shipper may get the drive
 // until it has succeeded; after an error or a crash, call it again.
 func SetAside(ctx context.Context, d drive.Drive, previous, own string, storeKey []byte) (dir string, err error) {
-	ctx = drive.Essential(ctx)
+	ctx = drive.LastResort(ctx) // each copy is followed by a deletion
 	formers, err := ListFormers(ctx, d)
 	if err != nil {
 		return "", err
@@ -164,7 +164,7 @@ func moveOut(ctx context.Context, d drive.Drive, store string) (string, error) {
 // BringBack returns the blobs of a former owner to meta/, if it has any. Call it after that store has claimed the drive and
 // SetAside has succeeded. After an error or a crash, call it again.
 func BringBack(ctx context.Context, d drive.Drive, store string) error {
-	ctx = drive.Essential(ctx)
+	ctx = drive.LastResort(ctx)
 	formers, err := ListFormers(ctx, d)
 	if err != nil || formers[store] == nil {
 		return err

@@ -148,6 +148,7 @@ type Shipper struct {
 	gapEnd       kv.Seq            // batches up to it may be missing from the groups
 	drives       driveStates
 	abandoned    []pin  // found by this Shipper, for every drive that has their epochs
+	released     []pin  // by ReleasePins
 	minBase      kv.Seq // set by ReplaceLog: an older checkpoint must be replaced
 
 	version      uint64        // grows with each request for a pass of the drives
@@ -251,7 +252,7 @@ func (s *Shipper) Backup(ctx context.Context) error {
 }
 
 // ReplaceLog is like Flush, but also replaces the log and its history with a fresh checkpoint, so that deleted metadata no
-// longer remains on the drives. Unavailable drives keep their copies.
+// longer remains on the drives. Unavailable drives keep their copies, and pinned epochs stay.
 func (s *Shipper) ReplaceLog(ctx context.Context) error {
 	if err := lock(ctx, s.logMu); err != nil {
 		return err

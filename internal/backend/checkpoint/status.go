@@ -35,7 +35,7 @@ type DriveStatus struct {
 	Err    error  // of the last attempt
 	// Lag is the age of the oldest batch that the drive lacks, if it is written to but does not keep up; otherwise 0.
 	Lag time.Duration
-	// HistoryBytes is the size of its superseded blobs, and HistoryLimit their current limit (0: none).
+	// HistoryBytes is the size of its superseded blobs, and HistoryLimit their current limit (0: none), which pinned ones may exceed.
 	HistoryBytes, HistoryLimit int64
 	// HistoryFrom is the earliest time that it can restore; zero if that is not known.
 	HistoryFrom time.Time

@@ -113,6 +113,9 @@ func (h *AllGroups) releaseQuarantine(ctx context.Context, req api.QuarantineRel
 	if err := rest.Confirm(ctx, losses...); err != nil {
 		return api.QuarantineReport{}, err
 	}
+	if err := h.metadata.backups.ReleasePins(ctx); err != nil {
+		return api.QuarantineReport{}, err
+	}
 	return h.sweepQuarantine(ctx, action, func(_ uint32, c *client.Client) (api.QuarantineReport, error) {
 		return client.Invoke(ctx, c, apiv1.ReleaseQuarantine, req)
 	})

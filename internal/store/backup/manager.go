@@ -95,7 +95,23 @@ func (b *Manager) newCopier(restored bool) (copier, error) {
 func (b *Manager) Started() bool { return b.copies != nil }
 
 // Run copies changes until ctx ends.
-func (b *Manager) Run(ctx context.Context) error { return b.copies.Run(ctx) }
+func (b *Manager) Run(ctx context.Context) error {
+	if err := meta.IgnoreQueued(b.recordServedPlaces(ctx)); err != nil && ctx.Err() == nil {
+		b.o.Node.Log.Warn("cannot record the places of backup.to: do not run 'strake meta backup' to them on another machine", "err", err)
+	}
+	return b.copies.Run(ctx)
+}
+
+// ReleasePins is checkpoint.Shipper.ReleasePins. It does nothing before Start, or without copies.
+func (b *Manager) ReleasePins(ctx context.Context) error {
+	switch c := b.copies.(type) {
+	case *checkpoint.Shipper:
+		return c.ReleasePins(ctx)
+	case *bucketAndPlaces:
+		return c.places.ReleasePins(ctx)
+	}
+	return nil
+}
 
 // Flush brings every copy up to date.
 func (b *Manager) Flush(ctx context.Context) error { return b.copies.Flush(ctx) }

@@ -226,7 +226,8 @@ func slowCopy(name string, lag time.Duration, place bool) problem.Problem {
 func driveBehind(name string, err error) problem.Problem {
 	why, todo := watch.Cause(err).Error(), "Strake tries again by itself. If this lasts, the drive may be failing: "+shell.Inline("strake drive show %s", name)+" says more."
 	if fsapi.KindOf(err) == fsapi.NoSpace {
-		why, todo = "it is full", "Make room on its disk. 'strake drive list' shows how much is left."
+		why, todo = "it is full", "Make room on its disk. 'strake drive list' shows how much is left. "+
+			"After a rollback or recovery, 'strake quarantine release' frees the earlier metadata."
 	}
 	return problem.New("drive_metadata_behind", problem.Warning, name, "drive %s lacks the newest copy of the metadata: %s", name, why).WithAdvice("%s", todo)
 }

@@ -40,6 +40,9 @@ func (b *Manager) Take(ctx context.Context, req api.MetaBackup, emit func(api.Me
 		if kept := b.Find("", d.Info().ID); kept != nil {
 			return b.flushTo(ctx, kept)
 		}
+		if served, err := b.isServed(ctx, req.To); served || err != nil { // the result says how far the server has got
+			return err
+		}
 		return b.shipTo(ctx, drives.Metered(d, bytes))
 	})
 	if err != nil {

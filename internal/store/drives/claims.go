@@ -293,6 +293,9 @@ func (m *Manager) claimHook(rec meta.DriveRecord, mine identity.Incarnation, tak
 				return err
 			}
 		}
+		if err := m.checkSpaceToSetAside(ctx, rec, found.Store); err != nil {
+			return err
+		}
 		dismissed := m.Table.Guard.ledger.Record(rec.ID).Dismissed
 		if err := m.Table.Guard.admit(ctx, rec, found, takeOver || restored); err != nil {
 			return err

@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/rollback"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
@@ -94,14 +95,53 @@ func (m *Manager) finishHandover(ctx context.Context, rec meta.DriveRecord, d dr
 	return nil
 }
 
-// setAside moves the keyring and metadata of the drive's previous owner out of the way.
-func (m *Manager) setAside(ctx context.Context, rec meta.DriveRecord, d drive.Drive, previous string) error {
-	if previous == (identity.StoreID{}).String() { // a removed drive has no owner record, but keeps its mark
-		mark, err := rollback.ReadMark(ctx, d)
-		if err != nil {
-			return err
-		}
-		previous = mark.Store
+// checkSpaceToSetAside refuses to claim another store's disk that is too full to move that store's largest blob of
+// metadata. After the claim, neither store could use the disk.
+func (m *Manager) checkSpaceToSetAside(ctx context.Context, rec meta.DriveRecord, found identity.StoreID) error {
+	if rec.Kind == KindBucket || found == (identity.StoreID{}) || found == m.n.Owner().Store {
+		return nil
+	}
+	d, _, err := m.Table.Guard.inspect(ctx, rec)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = d.Close() }() // nothing was written
+	var largest int64
+	if err := d.List(ctx, checkpoint.Prefix, "", func(b drive.Blob) error { largest = max(largest, b.Size); return nil }); err != nil {
+		return err
+	}
+	c, err := d.Capacity(drive.LastResort(ctx))
+	if err != nil || c.Avail >= largest {
+		return err
+	}
+	return fsapi.Errorf(fsapi.NoSpace, "%s is too full to set aside the metadata of the store that has it: free %s on its disk, and try again",
+		rec.Where, units.FormatSize(largest-c.Avail))
+}
+
+// lastUser returns the store whose metadata a drive may have in meta/, or "" if that is unknown. owner had the owner record.
+func (m *Manager) lastUser(ctx context.Context, d drive.Drive, owner string) (string, error) {
+	mark, err := rollback.ReadMark(ctx, d)
+	if err != nil {
+		return "", err
+	}
+	if owner == (identity.StoreID{}).String() { // a removed drive keeps its mark
+		return mark.Store, nil
+	}
+	if mark.Store == "" || mark.Store == owner || mark.Store == m.Table.Guard.store() {
+		return owner, nil
+	}
+	formers, err := checkpoint.ListFormers(ctx, d)
+	if err != nil || formers[mark.Store] != nil { // the owner writes no marks, or the store before it wrote a late one
+		return owner, err
+	}
+	return mark.Store, nil // the owner never finished its handover, and a restore or a reinstall has lost the record of that
+}
+
+// setAside moves the keyring and metadata of the drive's previous user out of the way.
+func (m *Manager) setAside(ctx context.Context, rec meta.DriveRecord, d drive.Drive, owner string) error {
+	previous, err := m.lastUser(ctx, d, owner)
+	if err != nil {
+		return err
 	}
 	dir, err := checkpoint.SetAside(ctx, d, previous, m.Table.Guard.store(), m.n.Keys.StoreKey())
 	if err != nil || dir == "" {

@@ -142,7 +142,7 @@ func finishInterrupted(ctx context.Context, n *store.Store) error {
 // moveDrives records the present location of each drive, found by its identity.
 func (r *rebuild) moveDrives(ctx context.Context, n *store.Store) error {
 	if r.finder != nil { // a start takes no drive from another store, which may be running again
-		if err := r.finder.takeBack(ctx, n); err != nil {
+		if err := r.finder.takeBack(ctx, n, r.problem); err != nil {
 			return err
 		}
 	}

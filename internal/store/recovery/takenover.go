@@ -3,6 +3,7 @@ package recovery
 import (
 	"context"
 	"encoding/hex"
+	"fmt"
 	"regexp"
 	"slices"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/store"
 )
 
@@ -108,8 +110,8 @@ func (f *finder) refuseTaken(probes []probeResult) {
 }
 
 // takeBack gives the restored store n the drives that another store had taken over. That store's metadata is set aside
-// in turn.
-func (f *finder) takeBack(ctx context.Context, n *store.Store) error {
+// in turn. A drive that fails is passed to problem, and the recovery goes on without it.
+func (f *finder) takeBack(ctx context.Context, n *store.Store, problem func(text string) error) error {
 	for _, s := range slices.Clone(f.found) {
 		if !s.taken {
 			continue
@@ -122,9 +124,16 @@ func (f *finder) takeBack(ctx context.Context, n *store.Store) error {
 		if !recorded {
 			rec = unknownDrive(s.drive.Info().ID)
 		}
-		if err := n.DriveManager.TakeBack(ctx, s.placed(rec, n.Keys.StoreKey())); err != nil {
-			return fsapi.Wrap(fsapi.KindOf(err), err, "take back the drive at "+s.where)
+		err := n.DriveManager.TakeBack(ctx, s.placed(rec, n.Keys.StoreKey()))
+		if err == nil {
+			continue
+		}
+		f.drop(s.where, err)
+		text := fmt.Sprintf("the drive at %s cannot be taken back: %v. When the server runs, %s tries again",
+			s.where, err, shell.Inline("strake drive set %s --path %s --take-over", rec.Name, s.where))
+		if err := problem(text); err != nil {
+			return err
 		}
 	}
-	return nil
+	return ctx.Err()
 }
