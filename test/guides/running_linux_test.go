@@ -45,6 +45,7 @@ func TestDrives(t *testing.T) {
 	m.run(p.sh("Quotas"), "/photos", "100.0 GiB")
 	m.run("strake rm /big; strake trash empty")
 	m.run(p.sh("Background jobs"))
+	m.run(p.sh("Quarantined data"), "freed")
 }
 
 // "A disk is full" says that writes fail only if the policy has no further copy with space.
