@@ -19,9 +19,10 @@ import (
 // operatorState is what the operator's mistakes have done to the store.
 type operatorState struct {
 	// rewound says that metadata may have been replaced by an older one. From then on only the named files are modelled.
-	rewound bool
-	rewinds int
-	marks   map[string]mark
+	rewound  bool
+	rewinds  int
+	restarts int // that the server has asked for since the last rewind
+	marks    map[string]mark
 	// displaced has the named files that are not at their paths. checkRecoverable looks for them.
 	displaced map[string]bool
 	// inMetadata has the named files whose content was partly inline or in the journal when they were last at their paths.
@@ -101,6 +102,7 @@ func (s *sim) giveUpUndo() {
 // intact any others that appear to be.
 func (s *sim) endRewind(required []string) error {
 	s.operator.rewinds++
+	s.operator.restarts = 0
 	if err := s.start(); err != nil {
 		return err
 	}

@@ -69,6 +69,9 @@ func (s *sim) stop() error {
 	return err
 }
 
+// maxRestarts bounds the restarts that a server may ask for after one mistake of the operator.
+const maxRestarts = 8
+
 // awaitIdle waits for the work that a step has started, and until the drive manager has opened the drives that respond.
 func (s *sim) awaitIdle() error {
 	for deadline := time.Now().Add(20 * time.Minute); ; time.Sleep(2 * time.Second) {
@@ -76,6 +79,9 @@ func (s *sim) awaitIdle() error {
 		if s.store.Drives.Guard.Restarting() {
 			if !s.operator.rewound {
 				return errors.New("the server takes a drive for that of another copy of the store")
+			}
+			if s.operator.restarts++; s.operator.restarts > maxRestarts {
+				return errors.New("the server keeps restarting")
 			}
 			return inOrder(s.stop, s.start)
 		}

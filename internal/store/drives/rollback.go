@@ -232,7 +232,8 @@ func (g *Guard) admit(ctx context.Context, rec meta.DriveRecord, found identity.
 			}
 		}
 		if age == rollback.Newer || inUse {
-			if g.t.Recorded(rec.ID) { // a start surveys only recorded drives, so others would cause a restart loop
+			// A start surveys only recorded drives that are not retired, so others would cause a restart loop.
+			if g.t.Recorded(rec.ID) && WantedState(rec) != drive.Retired {
 				select {
 				case g.conflicts <- rec.ID:
 				default:
