@@ -61,6 +61,10 @@ func (r *rebuild) carry(ctx context.Context, s *staged, what carrying) error {
 	if err := r.warnOfRoles(ctx, s); err != nil {
 		return err
 	}
+	s.ownSegments = map[fsapi.SegmentID]bool{}
+	if err := s.meta.Segments(ctx, fsapi.SegmentID{}, func(u meta.SegmentUse) bool { s.ownSegments[u.ID] = true; return true }); err != nil {
+		return err
+	}
 	c := meta.Carry{From: r.present.view, To: s.meta}
 	former, err := s.meta.Drives(ctx)
 	if err != nil {
@@ -87,6 +91,34 @@ func (r *rebuild) carry(ctx context.Context, s *staged, what carrying) error {
 		vfs.BucketPolicyXattr: func(_, present []byte) []byte { return present },
 		vfs.BucketXattr:       withPresentAccess,
 	})
+}
+
+// quarantineShared quarantines the segments that were carried over for the sake of some of their chunks. The others may
+// belong to later files, and would pass for dead, because a segment with a record is no orphan (D32).
+func (r *rebuild) quarantineShared(ctx context.Context, s *staged) error {
+	if s.ownSegments == nil {
+		return nil
+	}
+	var shared []fsapi.SegmentID
+	err := s.meta.Segments(ctx, fsapi.SegmentID{}, func(u meta.SegmentUse) bool {
+		if !s.ownSegments[u.ID] && u.LiveBytes < u.Payload {
+			shared = append(shared, u.ID)
+		}
+		return true
+	})
+	if err != nil {
+		return err
+	}
+	q := meta.Quarantine{Cause: meta.CauseNewer, Since: r.Clock.Now().UTC()}
+	if s.rollback {
+		q.Cause = meta.CauseRollback
+	}
+	for _, id := range shared {
+		if err := s.meta.PutQuarantine(ctx, id, q); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // warnOfRoles warns of restored volumes that have since become the replica of another site, or moved to another group.

@@ -37,7 +37,9 @@ func (r *rebuild) surveyContent(ctx context.Context, s *staged, reachable []driv
 		default:
 			unreadable[seg.ID] = &s.Gone
 		}
-		delete(found, seg.ID)
+		if hasDeadFrames := seg.LiveBytes < seg.Payload; !hasDeadFrames {
+			delete(found, seg.ID)
+		}
 		return true
 	})
 	if err != nil || len(unreadable) == 0 {
@@ -65,9 +67,10 @@ func suffice(parts adopt.Parts, seg *fsapi.Segment) bool {
 	return len(parts.Replicas()) > 0 || slices.ContainsFunc(seg.Copies, func(c fsapi.Placement) bool { return c.Sharded() && len(shards) >= c.K })
 }
 
-// adoptableChunks returns the chunks of m that unrecorded segments have too, as after a compaction that m does not know of.
+// adoptableChunks returns the chunks of m that candidates have besides their recorded segments, as after a
+// compaction that m does not know of.
 func (r *rebuild) adoptableChunks(
-	ctx context.Context, m *meta.Store, from readonly.Drives, unrecorded map[fsapi.SegmentID]adopt.Parts,
+	ctx context.Context, m *meta.Store, from readonly.Drives, candidates map[fsapi.SegmentID]adopt.Parts,
 ) (_ map[fsapi.ChunkID]bool, err error) {
 	blobs, err := from.Blobs(m, r.Keys, nil)
 	if err != nil {
@@ -75,13 +78,13 @@ func (r *rebuild) adoptableChunks(
 	}
 	defer func() { err = errors.Join(err, blobs.Close()) }()
 	chunks := map[fsapi.ChunkID]bool{}
-	for _, parts := range unrecorded {
+	for id, parts := range candidates {
 		segment, err := parts.Open(ctx, blobs)
 		if err != nil { // the plan must not count on it
 			continue
 		}
 		for _, e := range segment.Directory() {
-			if _, err := m.Chunk(ctx, e.Volume, e.Chunk); err == nil {
+			if c, err := m.Chunk(ctx, e.Volume, e.Chunk); err == nil && c.Loc.Segment != id {
 				chunks[e.Chunk] = true
 			}
 		}

@@ -49,6 +49,8 @@ type staged struct {
 	carried  bool        // it has the present locations of all data
 	undo     *undoRecord // nil: no other history is known, so there is nothing to undo
 	pending  pendingRecord
+	// ownSegments are those that it had before carry; nil if nothing was carried over.
+	ownSegments map[fsapi.SegmentID]bool
 }
 
 // replace runs a procedure up to and including the commit. After an error the store is unchanged, unless the commit itself
@@ -124,6 +126,9 @@ func (r *rebuild) seal(ctx context.Context, s *staged, p procedure) error {
 	}
 	if p.automatic {
 		return s.meta.Sync(ctx)
+	}
+	if err := r.quarantineShared(ctx, s); err != nil {
+		return err
 	}
 	if r.gap = nil; s.gap != nil && !s.rollback {
 		r.gap = s.gap
