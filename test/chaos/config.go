@@ -64,7 +64,6 @@ func (s *sim) configure(a args) error {
 	c.Volume.Hash = pick(r, chunkid.SHA256, chunkid.BLAKE3).String()
 	c.Journal.Max = pick[config.Size](r, 1<<10, 16<<10, 512<<10)
 	c.Write.Workers, c.Jobs.Running = 1, 1
-	c.Read.OutageWait = 30 * time.Second
 	c.Tiering.High, c.Tiering.Low, c.Tiering.MinAge = 0.05, 0.01, time.Minute
 	c.Repair.After = 10 * time.Minute
 	c.GC.DefragAfter, c.GC.Grace, c.GC.TrashGivesWay = time.Minute, 15*time.Minute, false

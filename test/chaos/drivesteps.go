@@ -3,6 +3,7 @@ package chaos
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/api"
@@ -79,6 +80,20 @@ func (s *sim) clearFault() error {
 	}
 	d.setFault(healthy, nil)
 	return s.checkRecordedParts()
+}
+
+// limitOutages brings all drives back if the current step takes longer than any generated one should. An fsync rightly
+// waits for as long as too few drives respond (D28), so no later step could end that outage.
+func (s *sim) limitOutages() *time.Timer {
+	live := s.liveDrives()
+	return time.AfterFunc(s.duration()+time.Hour, func() {
+		for _, d := range live {
+			if !d.responds() {
+				s.logf("the step is blocked, so drive %s returns", d.name)
+				d.setFault(healthy, nil)
+			}
+		}
+	})
 }
 
 // clearAllFaults makes all drives healthy, and sets them online.

@@ -34,9 +34,10 @@ type operatorState struct {
 // mark is a moment to which the operator may go back.
 type mark struct {
 	time    time.Time
-	image   *osfstest.Mem // of the system disk, taken while the server ran
-	files   []string      // at their paths
-	rewinds int           // before it
+	image   *osfstest.Mem      // of the system disk, taken while the server ran
+	files   []string           // at their paths
+	rewinds int                // before it
+	keys    []fsapi.KeyVersion // oldest first
 }
 
 // placedFiles returns the named files that are at their paths.
@@ -49,7 +50,10 @@ func (s *sim) mark() error {
 		return err
 	}
 	time.Sleep(time.Second)
-	s.operator.marks[s.args["name"]] = mark{time.Now(), cloneDisk(s.disks.system), s.placedFiles(), s.operator.rewinds}
+	s.operator.marks[s.args["name"]] = mark{
+		time: time.Now(), image: cloneDisk(s.disks.system), files: s.placedFiles(), rewinds: s.operator.rewinds,
+		keys: store.KeyVersions(s.store.Keys, s.store.Volume),
+	}
 	time.Sleep(time.Second)
 	return s.unexcused(s.store.Backups.Flush(s.ctx))
 }
@@ -159,7 +163,7 @@ func (s *sim) rebuild() error {
 // metaRestore stops the server, and runs 'strake meta restore'. If that refuses, it starts the server again, in which
 // nothing may have changed.
 func (s *sim) metaRestore(req recovery.RestoreRequest) (refusal, err error) {
-	if err := inOrder(s.beginRewind, s.stop); err != nil {
+	if err := s.stop(); err != nil {
 		return nil, err
 	}
 	err = s.runTool(func(o store.Options) error {
@@ -256,12 +260,17 @@ func (s *sim) rollBack() error {
 	if !ok {
 		return nil
 	}
+	if err := s.beginRewind(); err != nil {
+		return err
+	}
+	// Pruning a key deletes the history of the current epoch. A restore may then end in an older one, long before the mark.
+	pruned := len(m.keys) > 0 && !slices.Contains(store.KeyVersions(s.store.Keys, s.store.Volume), m.keys[0])
 	if refusal, err := s.metaRestore(recovery.RestoreRequest{At: m.time}); refusal != nil || err != nil {
 		return err
 	}
 	s.giveUpUndo()
 	s.operator.undoRestores = s.placedFiles()
-	if m.rewinds != s.operator.rewinds { // the mark may belong to an abandoned history
+	if maybeAbandoned := m.rewinds != s.operator.rewinds; maybeAbandoned || pruned {
 		return s.endRewind(nil)
 	}
 	return s.endRewind(m.files)
@@ -269,6 +278,9 @@ func (s *sim) rollBack() error {
 
 // undo takes back the last restore, which may be an undo.
 func (s *sim) undo() error {
+	if err := s.beginRewind(); err != nil {
+		return err
+	}
 	required := s.operator.undoRestores
 	refusal, err := s.metaRestore(recovery.RestoreRequest{Undo: true})
 	switch {

@@ -142,6 +142,7 @@ func (s *sim) runStep(st step) error {
 	for _, c := range s.clients {
 		c.Reseed(s.rng.Uint64())
 	}
+	defer s.limitOutages().Stop()
 	calls := st.args.number("kill")
 	var err error
 	if calls > 0 && op.flags&killable != 0 {
