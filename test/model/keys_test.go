@@ -50,6 +50,11 @@ func rotateKey(w *world, s step) error {
 	if err := post(w.front, "/v1/admin/keys/rotate", api.KeyRotate{Volume: w.volumeName}); err != nil || s.how != "prune" || w.kind == cluster {
 		return err
 	}
+	if w.restored { // the old keys stay as long as a restore can be undone
+		if err := w.front.command("quarantine", "release", "--yes"); err != nil {
+			return err
+		}
+	}
 	if err := post(w.front, "/v1/admin/keys/rotate", api.KeyRotate{Volume: w.volumeName, Prune: true, SkipDelay: true}); err != nil {
 		return err
 	}

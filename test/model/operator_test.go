@@ -236,6 +236,7 @@ func followAdvice(w *world, m *machine, advice string) error {
 	command, _, _ = strings.Cut(command, "'")
 	if strings.HasPrefix(command, "meta restore") { // the story may have lifted a retention since the backup
 		command += " --lose-retained"
+		w.restored = true
 	}
 	offline := strings.Contains(advice, "stop this server")
 	if offline {

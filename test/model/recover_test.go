@@ -80,7 +80,7 @@ func recoverStore(w *world, s step) error {
 // recoverOn gives a stopped machine an empty data directory, and fills it from the drives that are left.
 // Unless some are missing, the command must find no problem.
 func recoverOn(w *world, m *machine, how string, left []drive, missing bool) error {
-	w.rebuilt = true
+	w.rebuilt, w.restored = true, true
 	err := newDisk(m.disk, w.dataDiskSize())
 	if err != nil {
 		return err

@@ -30,7 +30,7 @@ func undoRollback(w *world, s step) error {
 	if err := end(w, w.front, s.how); err != nil {
 		return err
 	}
-	w.rebuilt = true
+	w.rebuilt, w.restored = true, true
 	// The upload may have replaced a file, whose content can be gone already.
 	if err := tolerateProblems(metaRestore(w, "--at", at.Format(time.RFC3339Nano), "--lose-retained")); err != nil {
 		return err

@@ -177,6 +177,12 @@ func (r *rebuild) adjustChosen(ctx context.Context, s *staged, req RestoreReques
 			return err
 		}
 	}
+	if r.present != nil {
+		if last := r.present.ledger.Recovery().Time; last.After(s.As) && req.At.After(last) { // as after a key was pruned
+			s.Warnings = append(s.Warnings, "the drives keep no metadata of the time that you gave. This is an earlier state, from before the restore of "+
+				last.Format(time.RFC3339)+": 'strake meta history' lists the times that are kept")
+		}
+	}
 	if r.voter != nil {
 		if err := r.voter.Lead(ctx, s.meta, r.Keys.StoreKey()); err != nil {
 			return err
