@@ -101,7 +101,7 @@ func (r *kitRebuild) install(ctx context.Context, from []string) error {
 		return err
 	}
 	accepted := consent{gap: true, irreversible: r.req.AcceptLoss, ask: func(p *Plan) error { return r.confirm(r.risks(p)) }}
-	if _, err := r.run.replace(ctx, procedure{load: r.run.loadNewest, adjust: r.adjust, consent: accepted, install: r.installKeys}); err != nil {
+	if _, err := r.run.replace(ctx, procedure{load: r.run.loadNewest, adjust: r.adjust, consent: accepted, install: r.installKeys, probed: true}); err != nil {
 		return err
 	}
 	if r.kit.Cluster || r.owner != nil || r.run.Config.Group != 0 { // further groups or the change of owner are still to come

@@ -35,6 +35,8 @@ type procedure struct {
 	dryRun  bool
 	// automatic is set if no operator has chosen the state. The drives are then compared with it as at any start.
 	automatic bool
+	// probed is set if the caller has made sure that no server uses the drives.
+	probed bool
 }
 
 // staged is restored metadata that is not committed yet.
@@ -77,6 +79,11 @@ func (r *rebuild) stage(ctx context.Context, t target, p procedure) (RestoreResu
 		}
 		if err := p.consent.check(&s.Plan); err != nil {
 			return err
+		}
+		if !p.probed {
+			if err := r.refuseLiving(ctx, s); err != nil {
+				return err
+			}
 		}
 		return r.seal(ctx, s, p)
 	})

@@ -26,6 +26,7 @@ func RollForward(ctx context.Context, n *datadir.Node, from []drive.Drive, after
 	r := unattendedRebuild(n)
 	_, err := r.stage(ctx, dirTarget{r}, procedure{
 		automatic: true,
+		probed:    true,
 		load:      func(ctx context.Context, s *staged) error { return r.loadLog(ctx, s, from, checkpoint.Restore) },
 		adjust: func(ctx context.Context, s *staged) error {
 			if s.end.Stamp <= after {
