@@ -37,7 +37,7 @@ func (s *source) typeName(x ast.Expr) string {
 // wholes are the types that reach a whole process, with the packages that may name them. Any
 // other package takes Options with only the parts that it calls.
 var wholes = map[string]string{
-	"internal/store.Store":         "daemon store/recovery",
+	"internal/store.Store":         "daemon store/recovery test/teststore",
 	"internal/cluster/agent.Agent": "daemon",
 }
 
@@ -61,5 +61,5 @@ func TestReach(t *testing.T) { report(t, reach(whole(t))) }
 func TestReachRule(t *testing.T) {
 	const text = "package a\nimport \"" + module + "/internal/store\"\ntype A struct{ s *store.Store; f store.Follower }\n"
 	tr := sample(t, "internal/ops/admin/a.go", text, "internal/ops/admin/a_test.go", text, "internal/daemon/a.go", text)
-	expect(t, reach(tr), "admin/a.go:3:19: only daemon store/recovery may use store.Store")
+	expect(t, reach(tr), "admin/a.go:3:19: only daemon store/recovery test/teststore may use store.Store")
 }
