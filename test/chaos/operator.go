@@ -34,10 +34,9 @@ type operatorState struct {
 // mark is a moment to which the operator may go back.
 type mark struct {
 	time    time.Time
-	image   *osfstest.Mem      // of the system disk, taken while the server ran
-	files   []string           // at their paths
-	rewinds int                // before it
-	keys    []fsapi.KeyVersion // oldest first
+	image   *osfstest.Mem // of the system disk, taken while the server ran
+	files   []string      // at their paths
+	rewinds int           // before it
 }
 
 // placedFiles returns the named files that are at their paths.
@@ -52,7 +51,6 @@ func (s *sim) mark() error {
 	time.Sleep(time.Second)
 	s.operator.marks[s.args["name"]] = mark{
 		time: time.Now(), image: cloneDisk(s.disks.system), files: s.placedFiles(), rewinds: s.operator.rewinds,
-		keys: store.KeyVersions(s.store.Keys, s.store.Volume),
 	}
 	time.Sleep(time.Second)
 	return s.unexcused(s.store.Backups.Flush(s.ctx))
@@ -263,14 +261,12 @@ func (s *sim) rollBack() error {
 	if err := s.beginRewind(); err != nil {
 		return err
 	}
-	// Pruning a key deletes the history of the current epoch. A restore may then end in an older one, long before the mark.
-	pruned := len(m.keys) > 0 && !slices.Contains(store.KeyVersions(s.store.Keys, s.store.Volume), m.keys[0])
 	if refusal, err := s.metaRestore(recovery.RestoreRequest{At: m.time}); refusal != nil || err != nil {
 		return err
 	}
 	s.giveUpUndo()
 	s.operator.undoRestores = s.placedFiles()
-	if maybeAbandoned := m.rewinds != s.operator.rewinds; maybeAbandoned || pruned {
+	if maybeAbandoned := m.rewinds != s.operator.rewinds; maybeAbandoned {
 		return s.endRewind(nil)
 	}
 	return s.endRewind(m.files)

@@ -26,7 +26,7 @@ const pointsEach = 10
 // which goroutines run is not the seed's: a failure may need several runs of
 // its seed to show again.
 func TestPowerCut(t *testing.T) {
-	runs := harness.Size(5, 15)
+	runs := harness.Size(6, 15)
 	if testing.Short() {
 		runs = 2
 	} else if long() {

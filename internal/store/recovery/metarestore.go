@@ -177,11 +177,8 @@ func (r *rebuild) adjustChosen(ctx context.Context, s *staged, req RestoreReques
 			return err
 		}
 	}
-	if r.present != nil {
-		if last := r.present.ledger.Recovery().Time; last.After(s.As) && req.At.After(last) { // as after a key was pruned
-			s.Warnings = append(s.Warnings, "the drives keep no metadata of the time that you gave. This is an earlier state, from before the restore of "+
-				last.Format(time.RFC3339)+": 'strake meta history' lists the times that are kept")
-		}
+	if err := r.checkHistoryReaches(ctx, s, req.At); err != nil {
+		return err
 	}
 	if r.voter != nil {
 		if err := r.voter.Lead(ctx, s.meta, r.Keys.StoreKey()); err != nil {
@@ -198,6 +195,30 @@ func (r *rebuild) adjustChosen(ctx context.Context, s *staged, req RestoreReques
 		return err
 	}
 	return r.surveyContent(ctx, s, r.visible.drives())
+}
+
+// checkHistoryReaches notices a rollback to a time after the last restore that has ended in the history before it. That one
+// is kept for an undo, and so can outlast the start of the present history, as when a key is pruned.
+func (r *rebuild) checkHistoryReaches(ctx context.Context, s *staged, at time.Time) error {
+	if r.present == nil {
+		return nil
+	}
+	restored := r.present.ledger.Recovery().Time
+	if inOlderHistory := restored.After(s.As) && at.After(restored); !inOlderHistory {
+		return nil
+	}
+	t, err := r.present.meta.Timeline(ctx)
+	if err != nil {
+		return err
+	}
+	servedByThen := len(t.Starts) > 0 && !t.Starts[0].Time.After(at)
+	if servedByThen && len(r.backups) == 0 { // a backup is expected to end early
+		return fsapi.Errorf(fsapi.NotExist, "the drives keep no metadata of %s, and the state before it is of %s. Nothing was changed. "+
+			"Give a time that 'strake meta history' lists", at.UTC().Format(time.RFC3339), s.As.Format(time.RFC3339))
+	}
+	s.Warnings = append(s.Warnings, "this is a state from before the restore of "+restored.Format(time.RFC3339)+
+		": 'strake meta history' lists the times that are kept")
+	return nil
 }
 
 // refuseMisdated fails if a point-in-time restore has stopped at a change that is dated in the future. Stamps
