@@ -121,7 +121,7 @@ type cli struct {
 	Evict      evictCmd      `cmd:"" group:"storage" help:"Remove evictable copies from a tier, for one path or all."`
 	Job        jobCmd        `cmd:"" group:"storage" help:"Start, pause and list background jobs, such as a scrub. Others repair, evacuate, rebalance and relayout."`
 	GC         gcCmd         `cmd:"" name:"gc" group:"storage" help:"Pack, compact and free unused space."`
-	Quarantine quarantineCmd `cmd:"" group:"storage" help:"Show, restore or delete the data that a crash, rollback or take-over has left on the drives."`
+	Quarantine quarantineCmd `cmd:"" group:"storage" help:"Show, restore or delete data left by a crash or rollback."`
 	Clock      clockCmd      `cmd:"" group:"storage" help:"Accept the server's date after a jump or a long downtime."`
 
 	Trash     trashCmd     `cmd:"" group:"undo" help:"List and restore deleted files, or empty the trash."`
