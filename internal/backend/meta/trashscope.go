@@ -66,8 +66,8 @@ type ScopedTrashEntry struct {
 	Held    fsapi.Usage // the usage under the quota just before the deletion
 }
 
-func trashIndexKey(b []byte, vol fsapi.VolumeID) []byte {
-	return be32(append(append(b[:0], tabSetting), trashIndexPrefix...), uint32(vol))
+func trashIndexKey(vol fsapi.VolumeID) []byte {
+	return be32(namedKey(tabSetting, trashIndexPrefix), uint32(vol))
 }
 
 func isTrashIndexKey(k []byte) bool {
@@ -79,7 +79,7 @@ func (s TrashScope) key(vol fsapi.VolumeID, class TrashClass) []byte {
 	if s.Dir == 0 {
 		quota = ownerScopeBit | ownerID(s.Owner)
 	}
-	return append(be64(be64(trashIndexKey(nil, vol), quota), s.Deleter), byte(class))
+	return append(be64(be64(trashIndexKey(vol), quota), s.Deleter), byte(class))
 }
 
 func (s TrashScope) entryKey(vol fsapi.VolumeID, class TrashClass, deleted time.Time, ino fsapi.Ino) []byte {
@@ -186,7 +186,7 @@ func (s TrashScope) DropGone(tx *Tx, list []ScopedTrashEntry) error {
 // ExpireTrashIndex deletes the oldest entries of each class of a scope while they have left the trash. Beyond those it reads one
 // entry per class, and writes nothing. Safe for concurrent use.
 func ExpireTrashIndex(ctx context.Context, s *Store, vol fsapi.VolumeID) error {
-	from := trashIndexKey(nil, vol)
+	from := trashIndexKey(vol)
 	to := prefixEnd(nil, from)
 	for from != nil {
 		gone, err := view(ctx, s, func(r kv.Reader) (gone [][]byte, err error) {

@@ -295,7 +295,7 @@ func New(o Options) (*Upkeep, error) {
 	}
 	o.defaults()
 	u := newComponents(o)
-	o.Store.SetRepairLock(u.copyManager.locks.lockForWrite)
+	o.Store.SetRepairLock(u.locks.lockForWrite)
 	var err error
 	u.Runner, err = job.New(job.Options{Store: jobRecords{o.Meta}, Kinds: u.jobKinds(), MaxRunning: o.MaxJobs, Clock: o.Clock, Log: o.Log})
 	u.rechecker.runner, u.Grace.runner, u.healer.runner, u.idle.runner = u.Runner, u.Runner, u.Runner, u.Runner
