@@ -59,6 +59,9 @@ func (c *driveReplaceCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
+	if strings.Contains(r.Warning, "strake quarantine") {
+		return g.out.done(j, "all data in use is copied: keep the old disk for its quarantined data%s", noteText(stillMissing(g)))
+	}
 	return g.out.done(j, "everything is copied: the old disk can be removed%s", noteText(stillMissing(g)))
 }
 

@@ -23,7 +23,7 @@ var quarantineCauses = map[string]string{
 	"crash":    "was being written when a server died",
 	"rollback": "needed to undo a rollback or recovery",
 	"newer":    "newer than the metadata, and not in lost+found yet",
-	"foreign":  "belongs to another store",
+	"foreign":  "belongs to another store (releasing it needs --foreign)",
 	"unknown":  "unknown to the metadata",
 }
 
@@ -45,6 +45,9 @@ func (c *quarantineListCmd) Run(g *globals) error {
 		if !q.UndoUntil.IsZero() {
 			fmt.Fprintln(w, undoHoldText(&q))
 		}
+		if len(q.Items) > 0 {
+			fmt.Fprintln(w, "if files are missing, 'strake quarantine restore' puts this content into /lost+found; 'strake quarantine release' deletes it")
+		}
 	})
 }
 
@@ -54,10 +57,14 @@ func undoHoldText(q *api.Quarantine) string {
 
 // quarantineSummary returns the line for status.
 func quarantineSummary(q *api.Quarantine) string {
-	if q.Bytes == 0 {
-		return undoHoldText(q) + ", or 'strake quarantine release'"
+	var facts []string
+	if q.Bytes > 0 {
+		facts = append(facts, size(q.Bytes)+" that no file uses are in quarantine")
 	}
-	return size(q.Bytes) + " that no file uses are in quarantine: see 'strake quarantine list'; 'strake quarantine release' frees them"
+	if !q.UndoUntil.IsZero() {
+		facts = append(facts, undoHoldText(q))
+	}
+	return strings.Join(facts, ", and ") + ": see 'strake quarantine list' before you run 'strake quarantine release'"
 }
 
 type quarantineRestoreCmd struct{ inGroup }

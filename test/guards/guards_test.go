@@ -64,6 +64,7 @@ var guards = map[string][]guard{
 		{"newer files stay", "«q.Cause != meta.CauseNewer»", true, "TestInterruptedAdoptionIsCompleted"},
 		{"undo hold", "«!t.Hold.Covers(s.ID)»", true, "TestUndoHold"},
 		{"only crashes give way", "if «q.Cause == meta.CauseCrash»", true, "TestRepeatedCrashesDoNotFillADrive"},
+		{"space is short", "«n > c.Avail»", true, "TestRepeatedCrashesDoNotFillADrive"},
 		{"latest crash", "«l.quarantine.Restart == latest»", false, "TestRepeatedCrashesDoNotFillADrive"},
 	},
 	"meta/segment.go": {

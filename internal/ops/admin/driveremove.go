@@ -269,6 +269,9 @@ func (h *Drives) driveNote(ctx context.Context, id fsapi.DriveID, counted *redun
 			"Strake keeps them for %s (gc.delay), in case older metadata is restored",
 			units.FormatSize(usage.Parts.Bytes), units.FormatTime(h.gcDelay)), nil
 	}
+	if kept := h.quarantineLosses(ctx, id); held == 0 && len(kept) > 0 {
+		return "all data in use is copied. " + kept[0], nil
+	}
 	text := pullText(held, only, bytes, readable)
 	if readable {
 		switch other := h.drives.Disks.SharedWith(id); {

@@ -62,7 +62,11 @@ func (h *AllGroups) Quarantine(ctx context.Context, groups map[uint32]*api.Statu
 }
 
 func (h *AllGroups) listQuarantine(ctx context.Context, _ api.Empty) (api.Quarantine, error) {
-	if !h.metadata.drives.Guard.ReadOnly() { // the last sweep may be a day old
+	guard := h.metadata.drives.Guard
+	if guard.Hold() != nil { // the drives may have anything, and cannot be examined
+		return api.Quarantine{}, guard.Refusal()
+	}
+	if !guard.ReadOnly() { // the last sweep may be a day old
 		if _, err := h.metadata.upkeep.Reconcile(ctx, upkeep.Observer{}); meta.IgnoreQueued(err) != nil {
 			return api.Quarantine{}, err
 		}

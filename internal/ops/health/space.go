@@ -102,17 +102,8 @@ func FullVolumes(ctx context.Context, ds *drives.Table, table *volumes.Table, u 
 // quarantineAdvice returns a sentence about the space that the quarantine takes, after a blank, or "".
 func quarantineAdvice(ctx context.Context, u *upkeep.Upkeep) string {
 	use, _ := u.QuarantineUse(ctx) // the problem matters more than this detail
-	var bytes int64
-	for _, g := range use.Groups {
-		for _, n := range g.Bytes {
-			bytes += n
-		}
-	}
-	switch {
-	case bytes > 0:
-		return fmt.Sprintf(" %s are in quarantine: 'strake quarantine list' shows why, and 'strake quarantine release' frees them.", units.FormatSize(bytes))
-	case !use.HoldUntil.IsZero():
-		return " Deleting files from before the last rollback or recovery frees no space until you run 'strake quarantine release'."
+	if advice := use.Advice(); advice != "" {
+		return " " + advice
 	}
 	return ""
 }

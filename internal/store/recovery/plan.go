@@ -41,6 +41,7 @@ type Plan struct {
 
 	gap        *checkpoint.Gap // in the metadata on the drives
 	expired    bool            // an undo whose data is no longer kept in quarantine
+	removed    []string        // places of the drives that may have taken such data with them
 	journalGap error           // in the journal of a store in a bucket
 }
 
@@ -106,6 +107,11 @@ func (c consent) check(p *Plan) error {
 				"or copy the files out, and repeat the command with --lose-retained", loss.Lines(drives.MaxFilesInMessage))
 	case p.expired && p.Gone.Count > 0 && !c.expired:
 		files := strings.Join(p.Gone.firstLines("", drives.MaxFilesInMessage), "\n")
+		if len(p.removed) > 0 {
+			return fsapi.Errorf(fsapi.NotExist, "no drive has the content of these files any more:%s\nNothing was changed. "+
+				"It may be on a drive that was removed (%s): add that again with 'strake drive add'. To undo the restore without them, add --accept-loss",
+				inert.Lines(files), strings.Join(p.removed, ", "))
+		}
 		return fsapi.Errorf(fsapi.NotExist, "the quarantine has ended, and no drive has the content of these files any more:%s\n"+
 			"Nothing was changed. To undo the restore without them, add --accept-loss", inert.Lines(files))
 	case c.ask != nil:

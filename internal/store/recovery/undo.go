@@ -209,7 +209,12 @@ func (u *undo) adjust(ctx context.Context, s *staged) error {
 	if err != nil {
 		return err
 	}
-	s.expired = !timeline.Hold.Active()
+	removed, err := u.removedDrives(ctx, s)
+	if err != nil {
+		return err
+	}
+	s.expired = !timeline.Hold.Active() || len(removed) > 0 // quarantined data does not move off a drive
+	s.removed = removed
 	if !u.last.Carried { // all tokens are one setting, so a change of any keeps the present list
 		s.Warnings = append(s.Warnings, "a token that was revoked only in the restored history may still be valid: check 'strake token list'")
 	}
@@ -234,6 +239,21 @@ func (u *undo) adjust(ctx context.Context, s *staged) error {
 		s.RescuedTo = "/lost+found/" + copies.dir
 	}
 	return u.abandon(ctx, s, u.finder.drives())
+}
+
+// removedDrives returns the places of the drives that s has, and that were removed or replaced since.
+func (u *undo) removedDrives(ctx context.Context, s *staged) (places []string, err error) {
+	present, err := u.present.meta.Drives(ctx)
+	if err != nil {
+		return nil, err
+	}
+	former, err := s.meta.Drives(ctx)
+	for _, rec := range former {
+		if !slices.ContainsFunc(present, func(p meta.DriveRecord) bool { return p.ID == rec.ID }) {
+			places = append(places, rec.Where)
+		}
+	}
+	return places, err
 }
 
 // refuseOtherKeys fails if the history on returned drives has data keys that the present keyring lacks. The two histories

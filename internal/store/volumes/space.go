@@ -279,6 +279,13 @@ func (s *Space) round(ctx context.Context, copies []policy.Copy, need int64) err
 	if sh.helps() {
 		return fsapi.Errorf(fsapi.Busy, "the space of deleted data cannot be freed yet ('strake gc' says why)")
 	}
+	// These go last, because they may be acknowledged data. An error leaves the store full, which is what the writer must hear.
+	if freed, _ := s.o.Upkeep.Space.FreeCrashLeftovers(ctx); freed {
+		return s.awaitFreed(ctx, copies, short, reported, recorded)
+	}
+	if use, _ := s.o.Upkeep.QuarantineUse(ctx); use.Advice() != "" {
+		return fsapi.Errorf(fsapi.NoSpace, "%w. %s", errExhausted, use.Advice())
+	}
 	return errExhausted
 }
 

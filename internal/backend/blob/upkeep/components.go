@@ -124,7 +124,8 @@ type collector struct {
 
 	dueMu         stepMutex // held by sweepIfDue
 	dues          sweepDues
-	sweepMu       stepMutex // held by an orphan sweep
+	sweepMu       stepMutex  // held by an orphan sweep
+	triedExcess   DriveBytes // by FreeCrashLeftovers; guarded by sweepMu
 	quarantineUse quarantineCache
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"reflect"
 	"slices"
 	"sync"
@@ -14,12 +15,13 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/adopt"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/units"
 )
 
 // QuarantineTime is how long a segment stays in quarantine, and how long a meta.UndoHold lasts.
 const QuarantineTime = 30 * 24 * time.Hour
 
-// The leftovers of earlier crashes may take 1/crashShareDivisor of a drive.
+// The leftovers of crashes may keep 1/crashShareDivisor of a drive, however full it is.
 const crashShareDivisor = 16
 
 // QuarantineAction is the owner's decision about all quarantined segments. The zero value leaves them to their time.
@@ -151,30 +153,71 @@ func (s *orphanSweep) reviewAdopted(ctx context.Context, o *orphan, seg *fsapi.S
 	return s.adoptSegment(ctx, o, c, c.UnknownShare() > 0)
 }
 
-// boundCrashLeftovers keeps repeated crashes from filling a drive. Where their leftovers exceed their share, it deletes
-// the oldest. Those of the latest crash always stay, because a start from a disk image can look the same.
+// crashExcess returns how many of the bytes that crashes have left on each drive must go: they exceed both their share, and
+// the free space.
+func (gc *collector) crashExcess(ctx context.Context, leftovers DriveBytes) DriveBytes {
+	excess := DriveBytes{}
+	for id, n := range leftovers {
+		c, err := gc.o.Drives.Capacity(ctx, id)
+		if err != nil || c.Total == 0 { // its size is unknown or unlimited
+			continue
+		}
+		if over := n - c.Total/crashShareDivisor; over > 0 && n > c.Avail {
+			excess[id] = over
+		}
+	}
+	return excess
+}
+
+// FreeCrashLeftovers applies the bound on the leftovers of crashes now, for a write that has no other space. It reports
+// whether it has deleted anything. It lists the drives only if they exceed the bound, and once for the same excess.
+func (f SpaceFreer) FreeCrashLeftovers(ctx context.Context) (freed bool, err error) {
+	use, err := f.gc.QuarantineUse(ctx)
+	i := slices.IndexFunc(use.Groups, func(g QuarantineGroup) bool { return g.Cause == meta.CauseCrash && !g.Until.IsZero() })
+	if err != nil || i < 0 {
+		return false, err
+	}
+	select {
+	case f.gc.sweepMu <- struct{}{}:
+		defer func() { <-f.gc.sweepMu }()
+	default: // that sweep applies the bound, and may itself wait for this writer
+		return false, nil
+	}
+	excess := f.gc.crashExcess(ctx, use.Groups[i].Bytes)
+	if len(excess) == 0 || maps.Equal(excess, f.gc.triedExcess) {
+		return false, nil
+	}
+	f.gc.triedExcess = excess
+	s := f.gc.newOrphanSweep(GCOptions{})
+	if s.timeline, err = s.o.Meta.Timeline(ctx); err != nil {
+		return false, err
+	}
+	if _, err := s.listDrives(ctx); err != nil {
+		return false, err
+	}
+	err = s.boundCrashLeftovers(ctx)
+	return s.report.Deleted > 0, err
+}
+
+// boundCrashLeftovers keeps repeated crashes from filling a drive: it deletes their oldest leftovers, as far as crashExcess
+// says. Those of the latest crash always stay, because a start from a disk image can look the same.
 func (s *orphanSweep) boundCrashLeftovers(ctx context.Context) error {
 	if s.adoptOnly || s.request.Quarantine != 0 {
 		return nil
 	}
 	var leftovers []*orphan
-	excess := DriveBytes{}
+	sum := DriveBytes{}
 	err := s.o.Meta.Quarantined(ctx, func(id fsapi.SegmentID, q meta.Quarantine) {
 		undoNeeds := s.timeline.Hold.Since.After(q.Since)
 		if q.Cause == meta.CauseCrash && !q.Damaged && !undoNeeds && s.orphans[id] != nil {
 			leftovers = append(leftovers, &orphan{id: id, quarantine: q})
-			excess.Add(1, q.Bytes)
+			sum.Add(1, q.Bytes)
 		}
 	})
 	if err != nil || len(leftovers) == 0 {
 		return err
 	}
-	for id := range excess {
-		c, err := s.o.Drives.Capacity(ctx, id)
-		if excess[id] -= c.Total / crashShareDivisor; err != nil || c.Total == 0 { // its size is unknown or unlimited
-			excess[id] = 0
-		}
-	}
+	excess := s.crashExcess(ctx, sum)
 	slices.SortStableFunc(leftovers, func(a, b *orphan) int { return cmp.Compare(a.quarantine.Restart, b.quarantine.Restart) })
 	latest := leftovers[len(leftovers)-1].quarantine.Restart
 	for _, l := range leftovers {
@@ -190,7 +233,7 @@ func (s *orphanSweep) boundCrashLeftovers(ctx context.Context) error {
 		if o.recorded {
 			continue
 		}
-		s.o.Log.Info("the leftovers of crashes take too much of a drive: deleting one of the oldest", "segment", o.id)
+		s.o.Log.Warn("the leftovers of crashes take too much of a drive: deleting one of the oldest", "segment", o.id)
 		s.report.Quarantined = max(0, s.report.Quarantined-len(parts))
 		if err := s.examine(ctx, o, true); err != nil {
 			return err
@@ -234,6 +277,23 @@ type QuarantineUse struct {
 	Groups []QuarantineGroup
 	// HoldUntil is the end of the meta.UndoHold, or zero.
 	HoldUntil time.Time
+}
+
+// Advice returns a sentence for the owner of a full store, or "" if the quarantine takes no space and will take none.
+func (u *QuarantineUse) Advice() string {
+	var bytes int64
+	for _, g := range u.Groups {
+		for _, n := range g.Bytes {
+			bytes += n
+		}
+	}
+	switch {
+	case !u.HoldUntil.IsZero():
+		return "Data from before the last rollback or recovery is kept for an undo, so deleting it frees no space until you run 'strake quarantine release'."
+	case bytes > 0:
+		return units.FormatSize(bytes) + " are in quarantine: 'strake quarantine list' shows why, and how to release them."
+	}
+	return ""
 }
 
 // isDue reports whether a sweep may find something to end at the time now.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -338,14 +339,15 @@ func TestDiskImageIsToldFromCrash(t *testing.T) {
 	r.wantQuarantine(meta.CauseCrash)
 }
 
-// sizedDrive has a total size.
+// sizedDrive has a total size and free space.
 type sizedDrive struct {
 	*blobtest.Drive
 	total int64
+	avail *atomic.Int64
 }
 
 func (d sizedDrive) Capacity(context.Context) (drive.Capacity, error) {
-	return drive.Capacity{Total: d.total, Avail: d.total}, nil
+	return drive.Capacity{Total: d.total, Avail: d.avail.Load()}, nil
 }
 
 func TestRepeatedCrashesDoNotFillADrive(t *testing.T) {
@@ -353,7 +355,9 @@ func TestRepeatedCrashesDoNotFillADrive(t *testing.T) {
 		r := newRig(t, 1)
 		_, err := r.set.Remove(1)
 		r.must(err)
-		r.must(r.set.Add(sizedDrive{r.drives[0], 16 * int64(c.share)}))
+		d := sizedDrive{r.drives[0], 16 * int64(c.share), new(atomic.Int64)}
+		d.avail.Store(d.total)
+		r.must(r.set.Add(d))
 		want := []string{blob.SegmentName(r.unrecorded(random(9, 60_000)).ID)} // no crash explains it
 		r.startAt(1)
 		for i := range 5 {
@@ -362,6 +366,11 @@ func TestRepeatedCrashesDoNotFillADrive(t *testing.T) {
 			}
 			r.startAt(1)
 			r.sweep()
+		}
+		r.wantBlobsAfterGC(6) // while there is space, all stay
+		d.avail.Store(0)
+		if freed, err := r.up.Space.FreeCrashLeftovers(t.Context()); err != nil || freed != (c.left < 5) {
+			t.Errorf("with a share of %d bytes: freed %v, %v", c.share, freed, err)
 		}
 		if slices.Sort(want); !slices.Equal(r.drives[0].Names(), want) {
 			t.Errorf("with a share of %d bytes the drive has %v, want %v", c.share, r.drives[0].Names(), want)
