@@ -49,7 +49,7 @@ func openStore(t *testing.T, cfg config.Config, root string, names ...string) *s
 		}
 	}
 	t.Cleanup(func() {
-		if err := n.Close(t.Context()); err != nil {
+		if err := n.Close(context.Background()); err != nil { // that of the test has ended
 			t.Error(err)
 		}
 	})
