@@ -173,7 +173,7 @@ func (m *Manager) keepAbandoned(ctx context.Context, rec meta.DriveRecord, d dri
 	}
 	err := checkpoint.Pin(ctx, d, m.o.Meta.Ages().Wall)
 	noAnswer := ctx.Err() != nil || errors.Is(err, fsapi.TimedOut) || errors.Is(err, fsapi.NoDevice) // the next open tries again
-	if err != nil && !noAnswer { // it takes no metadata, but a recovery needs its segments all the same
+	if err != nil && !noAnswer {                                                                     // it takes no metadata, but a recovery needs its segments all the same
 		m.n.Log.Warn("the earlier metadata on a drive cannot be pinned, and may expire with its history", "drive", rec.Name, "err", err)
 		return nil
 	}
