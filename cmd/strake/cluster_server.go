@@ -16,7 +16,7 @@ import (
 )
 
 func (c *clusterJoinCmd) Run(g *globals) error {
-	cfg, err := c.load(g)
+	cfg, err := c.loadToCreate(g)
 	if err != nil {
 		return err
 	}

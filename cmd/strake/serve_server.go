@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/daemon"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
@@ -59,8 +60,18 @@ func serverUser(g *globals) int {
 	return int(st.Uid)
 }
 
+// loadToCreate is load for a command that makes a new store or node. That belongs to the owner of a data directory which exists
+// already, and never to the owner of a directory above it.
+func (f configFlags) loadToCreate(g *globals) (config.Config, error) {
+	cfg, err := f.loadToServe(g)
+	if _, missing := os.Stat(cfg.Data.Dir); err == nil && missing == nil {
+		createForStoreOwner(cfg.Data.Dir)
+	}
+	return cfg, err
+}
+
 func (c *initCmd) Run(g *globals) error {
-	cfg, err := c.load(g)
+	cfg, err := c.loadToCreate(g)
 	if err != nil {
 		return err
 	}
