@@ -5,6 +5,7 @@ import (
 	"encoding/xml"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -41,7 +42,11 @@ func TestOtherVersion(t *testing.T) {
 
 	s.install(this, doors, first, second)
 	s.lead(first) // as after a failover in the middle of an upgrade
-	first.refused("needs format 15", createWithBLAKE3...)
+	if help, err := exec.CommandContext(t.Context(), other, "volume", "create", "--help").Output(); err != nil {
+		t.Fatal(err)
+	} else if hasFormat15 := strings.Contains(string(help), "--hash"); !hasFormat15 {
+		first.refused("needs format 15", createWithBLAKE3...)
+	}
 	s.install(other, doors, second, first)
 	s.lead(home)
 	s.install(this, doors+oldFormat, first, second, home)
