@@ -35,11 +35,12 @@ func parsePin(name string) (p pin, ok bool) {
 }
 
 // Pin makes a drive keep its newest metadata for Options.AbandonedAge from now. Call it before a Shipper gets a drive that
-// may have batches which its engine lacks. The Shipper then writes only later epochs.
-func Pin(ctx context.Context, d drive.Drive, now time.Time) error {
+// may have batches which its engine lacks. The Shipper then writes only later epochs. With the error of a write, it returns the
+// names for Options.UnwrittenPins.
+func Pin(ctx context.Context, d drive.Drive, now time.Time) (unwritten []string, err error) {
 	c := readCatalog(ctx, []drive.Drive{d})
 	if len(c.errs) > 0 {
-		return c.errs[0]
+		return nil, c.errs[0]
 	}
 	var epochs []uint64
 	if log := c.currentLog(); log != nil {
@@ -49,11 +50,26 @@ func Pin(ctx context.Context, d drive.Drive, now time.Time) error {
 		epochs = append(epochs, c.highestEpoch)
 	}
 	for _, epoch := range epochs {
-		if err := d.Replace(drive.Essential(ctx), pin{epoch, now.Unix()}.name(), nil); err != nil {
-			return err
+		name := pin{epoch, now.Unix()}.name()
+		if refused := d.Replace(drive.Essential(ctx), name, nil); refused != nil {
+			unwritten, err = append(unwritten, name), refused
 		}
 	}
-	return nil
+	return unwritten, err
+}
+
+// loadUnwrittenPins adds Options.UnwrittenPins to s.abandoned. REQUIRES logMu.
+func (s *Shipper) loadUnwrittenPins(ctx context.Context) error {
+	if s.o.UnwrittenPins == nil {
+		return nil
+	}
+	names, err := s.o.UnwrittenPins(ctx)
+	for _, name := range names {
+		if p, ok := parsePin(name); ok && !s.pinExpired(p) && !slices.Contains(s.abandoned, p) {
+			s.abandoned = append(s.abandoned, p)
+		}
+	}
+	return err
 }
 
 // noteDivergence has the newest epoch on the drives pinned if the engine provably lacks its last batch. Only durable batches
@@ -110,7 +126,7 @@ func (j *catchUpPass) outrankAbandoned(ctx context.Context) error {
 		return nil
 	}
 	var rivals []blobID
-	pinned := hasPin(p.pins, epoch)
+	pinned := hasPin(p.pins, epoch) || hasPin(s.abandoned, epoch)
 	for o := range p.blobs {
 		if o.epoch > epoch || o.epoch == epoch && pinned {
 			rivals = append(rivals, o)

@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"context"
 	"slices"
 	"testing"
 	"time"
@@ -10,11 +11,15 @@ import (
 )
 
 func TestAbandonedEpochIsKeptForItsTime(t *testing.T) {
-	for _, how := range []string{"found at the start", "pinned, and returns later", "higher, and returns later"} {
+	for _, how := range []string{"found at the start", "pinned, and returns later", "higher, and returns later", "refuses its pin"} {
 		t.Run(how, func(t *testing.T) {
 			ctx, began := t.Context(), time.Unix(2_100_000_000, 0)
+			var unwritten []string
 			after := func(d time.Duration) Options { // without any history
-				return Options{AbandonedAge: DefaultAbandonedAge, Ages: func() age.Reading { return age.At(began.Add(d)) }}
+				return Options{
+					AbandonedAge: DefaultAbandonedAge, Ages: func() age.Reading { return age.At(began.Add(d)) },
+					UnwrittenPins: func(context.Context) ([]string, error) { return unwritten, nil },
+				}
 			}
 			lost := newWorld(t, 1)
 			d, w := lost.drives[0], lost.fork(7)
@@ -39,7 +44,20 @@ func TestAbandonedEpochIsKeptForItsTime(t *testing.T) {
 			s = w.shipper(after(0))
 			must(t, s.Flush(ctx))
 			if how == "pinned, and returns later" {
-				must(t, Pin(ctx, d, began))
+				_, err := Pin(ctx, d, began)
+				must(t, err)
+			}
+			if how == "refuses its pin" {
+				d.setFail(func(_, name string) error {
+					if _, isPin := parsePin(name); isPin {
+						return fsapi.NoSpace
+					}
+					return nil
+				})
+				if unwritten, _ = Pin(ctx, d, began); len(unwritten) != 1 {
+					t.Fatalf("unwritten pins: %q", unwritten)
+				}
+				d.setFail(nil)
 			}
 			if how != "found at the start" {
 				w.drives = append(w.drives, d)

@@ -102,6 +102,9 @@ func (j *catchUpPass) run(ctx context.Context) error {
 	if err := j.list(ctx); err != nil {
 		return err
 	}
+	if err := s.loadUnwrittenPins(ctx); err != nil {
+		return err
+	}
 	if err := j.outrankAbandoned(ctx); err != nil {
 		return err
 	}

@@ -72,6 +72,8 @@ type Options struct {
 	// AbandonedAge is how long the last state of an abandoned epoch is kept, whatever the other limits: see Pin. With 0 it
 	// is ordinary history.
 	AbandonedAge time.Duration
+	// UnwrittenPins returns the names of the pins that Pin could not write. They count all the same. It may be nil.
+	UnwrittenPins func(context.Context) ([]string, error)
 	// Ages decides what is older than these two. nil trusts the machine's date.
 	Ages age.Source
 	// MaxHistoryBytes limits the history on each drive; 0: no limit.

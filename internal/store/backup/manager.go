@@ -102,8 +102,15 @@ func (b *Manager) Run(ctx context.Context) error {
 	return b.copies.Run(ctx)
 }
 
+func (b *Manager) unwrittenPins(ctx context.Context) ([]string, error) {
+	return drives.UnwrittenPins(ctx, b.o.Meta)
+}
+
 // ReleasePins is checkpoint.Shipper.ReleasePins. It does nothing before Start, or without copies.
 func (b *Manager) ReleasePins(ctx context.Context) error {
+	if err := drives.ReleaseUnwrittenPins(ctx, b.o.Meta); err != nil {
+		return err
+	}
 	switch c := b.copies.(type) {
 	case *checkpoint.Shipper:
 		return c.ReleasePins(ctx)
@@ -197,6 +204,7 @@ func (b *Manager) shipperOptions(drives func() []drive.Drive) checkpoint.Options
 		IsFrame: meta.IsJournalKey, PackFrames: b.o.PackJournal,
 		GroupBytes: int64(c.Group), GroupAge: c.Age, CheckpointBytes: int64(c.Checkpoint),
 		HistoryAge: c.Keep, AbandonedAge: checkpoint.DefaultAbandonedAge, Ages: b.o.Meta.Ages,
+		UnwrittenPins:   b.unwrittenPins,
 		MaxHistoryBytes: int64(c.KeepBytes), MinHistoryCheckpoints: minHistoryCheckpoints(c),
 		Capacity: b.o.Drives.LastCapacity, UnusedByPolicy: b.unusedBucket,
 		JournalBytes: func() int64 { return b.o.Space.JournalBytes(context.Background()) }, Log: b.o.Node.Log, SalvageKeys: b.salvageKeys,

@@ -171,13 +171,13 @@ func (m *Manager) keepAbandoned(ctx context.Context, rec meta.DriveRecord, d dri
 			}
 		}
 	}
-	err := checkpoint.Pin(ctx, d, m.o.Meta.Ages().Wall)
+	unwritten, err := checkpoint.Pin(ctx, d, m.o.Meta.Ages().Wall)
 	noAnswer := ctx.Err() != nil || errors.Is(err, fsapi.TimedOut) || errors.Is(err, fsapi.NoDevice) // the next open tries again
-	if err != nil && !noAnswer {                                                                     // it takes no metadata, but a recovery needs its segments all the same
-		m.n.Log.Warn("the earlier metadata on a drive cannot be pinned, and may expire with its history", "drive", rec.Name, "err", err)
-		return nil
+	if err == nil || noAnswer {
+		return err
 	}
-	return err
+	m.n.Log.Warn("the earlier metadata on a drive cannot be pinned there", "drive", rec.Name, "err", err)
+	return recordUnwrittenPins(ctx, m.o.Meta, unwritten)
 }
 
 // TakeBack claims a drive from the store that took it over, opens it and records it. It is for a recovery, which has

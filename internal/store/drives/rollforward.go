@@ -270,7 +270,7 @@ func (g *Guard) claimAll(ctx context.Context, seen []rollback.DriveState) error 
 			return err
 		}
 	}
-	if err := g.o.Meta.RecordRewind(ctx, meta.Rewind{}); err != nil {
+	if err := g.o.Meta.RecordRewind(ctx, meta.Rewind{Hold: true}); err != nil { // the newer history keeps its data and keys
 		return err
 	}
 	g.serving, g.accepted = true, true
