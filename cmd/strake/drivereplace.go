@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -51,18 +52,17 @@ func (c *driveReplaceCmd) Run(g *globals) error {
 		return nil
 	}
 	j, err := c.follow(g, r.Job)
-	for _, id := range r.Job.SiblingIDs {
-		if err == nil {
-			_, err = c.follow(g, api.Job{ID: id})
+	outcome := cmp.Or(j.Note, "everything is copied: the old disk can be removed")
+	for i := 0; i < len(r.Job.SiblingIDs) && err == nil; i++ {
+		var sibling api.Job
+		if sibling, err = c.follow(g, api.Job{ID: r.Job.SiblingIDs[i]}); strings.Contains(sibling.Note, "keep the old disk") {
+			outcome = sibling.Note
 		}
 	}
 	if err != nil {
 		return err
 	}
-	if strings.Contains(r.Warning, "strake quarantine") {
-		return g.out.done(j, "all data in use is copied: keep the old disk for its quarantined data%s", noteText(stillMissing(g)))
-	}
-	return g.out.done(j, "everything is copied: the old disk can be removed%s", noteText(stillMissing(g)))
+	return g.out.done(j, "%s%s", outcome, noteText(stillMissing(g)))
 }
 
 // stillMissing returns a note that lists the offline drives, or "" if there are none or the request fails.

@@ -2,7 +2,6 @@ package checkpoint
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -191,7 +190,7 @@ func (f Formers) blobsOf(store string) map[string]drive.Blob {
 // moveBlob renames a blob. It deletes the original only after it has read the same bytes from the copy, and overwrites
 // nothing.
 func moveBlob(ctx context.Context, d drive.Drive, b drive.Blob, to string) error {
-	want, err := digestOf(ctx, d, b.Name)
+	want, err := drive.DigestOf(ctx, d, b.Name)
 	if errors.Is(err, fsapi.NotExist) { // its store still ran, and has just replaced it
 		return nil
 	}
@@ -199,68 +198,16 @@ func moveBlob(ctx context.Context, d drive.Drive, b drive.Blob, to string) error
 		return err
 	}
 	for _, name := range []string{to, fmt.Sprintf("%s.%x", to, want[:8])} {
-		have, err := digestOf(ctx, d, name)
-		if errors.Is(err, fsapi.NotExist) {
-			have, err = want, copyVerified(ctx, d, b, name, want)
-		}
-		if err != nil {
-			return err
-		}
-		if have == want {
+		switch err := drive.CopyVerified(ctx, d, b, want, d, name); {
+		case err == nil:
 			return drive.DeleteMany(ctx, d, []string{b.Name})
+		case errors.Is(err, drive.ErrCopyDiffers): // this call wrote it, and it would hide the original
+			return errors.Join(err, d.Delete(ctx, name))
+		case !errors.Is(err, fsapi.Exist):
+			return err
 		}
 	}
 	return fsapi.Errorf(fsapi.Exist, "drive %s: cannot move %s, because %s has other content: move that away", d.Info().Name, b.Name, to)
-}
-
-// digest is the SHA-256 of a blob.
-type digest [sha256.Size]byte
-
-func digestOf(ctx context.Context, d drive.Drive, name string) (digest, error) {
-	b, err := d.Stat(ctx, name)
-	if err != nil {
-		return digest{}, readError(err)
-	}
-	h := sha256.New()
-	err = readBlobInto(drive.Uncached(ctx), h, d, b)
-	return digest(h.Sum(nil)), err
-}
-
-// copyVerified copies a blob to a new name, and reads it back.
-func copyVerified(ctx context.Context, d drive.Drive, b drive.Blob, to string, want digest) error {
-	w, err := d.Create(ctx, to, b.Size)
-	if err != nil {
-		return err
-	}
-	defer w.Abort()
-	if err := readBlobInto(ctx, w, d, b); err != nil {
-		return err
-	}
-	if err := w.Commit(ctx); err != nil {
-		return err
-	}
-	have, err := digestOf(ctx, d, to)
-	if err != nil || have == want {
-		return err
-	}
-	if err := d.Delete(ctx, to); err != nil { // this call wrote it, and it would hide the original
-		return err
-	}
-	return fsapi.Errorf(fsapi.IO, "drive %s: %s differs from what was just written: check the disk", d.Info().Name, to)
-}
-
-func readBlobInto(ctx context.Context, w io.Writer, d drive.Drive, b drive.Blob) error {
-	buf := make([]byte, min(b.Size, aheadBytes))
-	for off := int64(0); off < b.Size; off += aheadBytes {
-		p := buf[:min(b.Size-off, aheadBytes)]
-		if n, err := d.ReadAt(ctx, b.Name, off, p); n < len(p) {
-			return readError(err)
-		}
-		if _, err := w.Write(p); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // View returns d, which owner has claimed, with the blobs of store in meta/ and no others. It is only for reading.

@@ -47,8 +47,10 @@ type Quarantine struct {
 	Since time.Time       `json:"since"`
 	// Restart is the Start.Number that followed the crash, for CauseCrash.
 	Restart uint64 `json:"restart,omitempty"`
-	// Bytes is the space on each drive that no file uses.
+	// Bytes is the size of its parts on each drive. It is empty while the segment has a record.
 	Bytes map[fsapi.DriveID]int64 `json:"bytes,omitempty"`
+	// CopiedTo maps a leaving drive to the one that got a copy of its parts, or to 0 if that has failed.
+	CopiedTo map[fsapi.DriveID]fsapi.DriveID `json:"copied_to,omitempty"`
 	// Examined is set once its directory has shown that no file lacks its chunks.
 	Examined bool `json:"examined,omitempty"`
 	// Damaged is set if no copy has a readable directory, and Salvaged once the readable frames are in lost+found.

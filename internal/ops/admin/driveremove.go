@@ -40,8 +40,9 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 	if err != nil {
 		return api.Drive{}, err
 	}
+	quarantined := h.quarantineLosses(ctx, id)
 	if held == 0 {
-		if err := h.confirmWithout(ctx, req.Name); err != nil {
+		if err := h.confirmWithout(ctx, req.Name, quarantined...); err != nil {
 			return api.Drive{}, err
 		}
 		return h.forget(ctx, id)
@@ -58,7 +59,7 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 	if err != nil {
 		return api.Drive{}, err
 	}
-	if err := h.confirmWithout(ctx, req.Name, drives.GivenUpLosses(&only, "drive "+req.Name)...); err != nil {
+	if err := h.confirmWithout(ctx, req.Name, append(drives.GivenUpLosses(&only, "drive "+req.Name), quarantined...)...); err != nil {
 		return api.Drive{}, err
 	}
 	// Read the last failure before retire restarts the rebuild, so that the reply does not race with the new job.

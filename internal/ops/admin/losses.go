@@ -202,7 +202,7 @@ func (h *Drives) confirmWithout(ctx context.Context, name string, further ...str
 	id := h.drives.ByName(name)
 	rec, _ := h.drives.Record(id)
 	losses, _ := h.LossesWithout(ctx, "drive "+name+" on tier "+rec.Tier, id)
-	return rest.Confirm(ctx, slices.Concat(further, losses, h.quarantineLosses(ctx, id))...)
+	return rest.Confirm(ctx, slices.Concat(further, losses)...)
 }
 
 // confirmReplacement asks for confirmation if the new drive is on another tier than the old one, or brings its
@@ -219,7 +219,7 @@ func (h *Drives) confirmReplacement(ctx context.Context, id fsapi.DriveID, req *
 	if req.Tier != nil && *req.Tier != old.Tier && fsapi.TierRank(*req.Tier) >= 0 {
 		return h.confirmWithout(ctx, req.Name, losses...)
 	}
-	return rest.Confirm(ctx, append(losses, h.quarantineLosses(ctx, id)...)...)
+	return rest.Confirm(ctx, losses...)
 }
 
 // setSchedule sets a snapshot schedule, after confirmation if it protects less than the current one. also is the

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/door/rest"
 )
@@ -62,26 +64,38 @@ func (h *AllGroups) Quarantine(ctx context.Context, groups map[uint32]*api.Statu
 }
 
 func (h *AllGroups) listQuarantine(ctx context.Context, _ api.Empty) (api.Quarantine, error) {
+	sum, failed, err := h.searchQuarantine(ctx)
+	for _, group := range slices.Sorted(maps.Keys(failed)) {
+		err = errors.Join(err, failed[group])
+	}
+	return sum, err
+}
+
+// searchQuarantine lists the drives of all groups. failed has the errors of the further groups that sum leaves out.
+func (h *AllGroups) searchQuarantine(ctx context.Context) (sum api.Quarantine, failed map[uint32]error, err error) {
 	guard := h.metadata.drives.Guard
 	if guard.Hold() != nil { // the drives may have anything, and cannot be examined
-		return api.Quarantine{}, guard.Refusal()
+		return sum, nil, guard.Refusal()
 	}
 	if !guard.ReadOnly() { // the last sweep may be a day old
 		if _, err := h.metadata.upkeep.Reconcile(ctx, upkeep.Observer{}); meta.IgnoreQueued(err) != nil {
-			return api.Quarantine{}, err
+			return sum, nil, err
 		}
 	}
-	sum, err := h.metadata.quarantine(ctx)
-	if err != nil {
-		return sum, err
+	if sum, err = h.metadata.quarantine(ctx); err != nil {
+		return sum, nil, err
 	}
 	answers := route.Each(ctx, h.routes, func(_ uint32, c *client.Client) (api.Quarantine, error) {
 		return client.Invoke(ctx, c, apiv1.ListQuarantine, api.Empty{})
 	})
+	failed = map[uint32]error{}
 	for i := range answers {
 		addQuarantine(&sum, answers[i].Group, &answers[i].Value)
+		if answers[i].Err != nil {
+			failed[answers[i].Group] = answers[i].Err
+		}
 	}
-	return sum, route.Failures(answers)
+	return sum, failed, nil
 }
 
 func (h *AllGroups) restoreQuarantine(ctx context.Context, req api.Empty) (api.QuarantineReport, error) {
@@ -92,7 +106,7 @@ func (h *AllGroups) restoreQuarantine(ctx context.Context, req api.Empty) (api.Q
 
 // releaseQuarantine names what it will delete, and asks for confirmation.
 func (h *AllGroups) releaseQuarantine(ctx context.Context, req api.QuarantineRelease) (api.QuarantineReport, error) {
-	q, err := h.listQuarantine(ctx, api.Empty{})
+	q, unsearched, err := h.searchQuarantine(ctx)
 	if err != nil {
 		return api.QuarantineReport{}, err
 	}
@@ -120,7 +134,10 @@ func (h *AllGroups) releaseQuarantine(ctx context.Context, req api.QuarantineRel
 	if err := h.metadata.backups.ReleasePins(ctx); err != nil {
 		return api.QuarantineReport{}, err
 	}
-	return h.sweepQuarantine(ctx, action, func(_ uint32, c *client.Client) (api.QuarantineReport, error) {
+	return h.sweepQuarantine(ctx, action, func(group uint32, c *client.Client) (api.QuarantineReport, error) {
+		if err := unsearched[group]; err != nil { // the owner has not seen what it would delete
+			return api.QuarantineReport{}, err
+		}
 		return client.Invoke(ctx, c, apiv1.ReleaseQuarantine, req)
 	})
 }
@@ -154,18 +171,17 @@ func (h *AllGroups) sweepQuarantine(
 	return out, partialFailure(route.Failures(answers))
 }
 
-// quarantineLosses describes the quarantined data on a drive, which no evacuation or rebuild moves.
+// quarantineLosses describes the quarantined data that would leave the store together with a drive.
 func (h *Drives) quarantineLosses(ctx context.Context, id fsapi.DriveID) []string {
-	use, _ := h.upkeep.QuarantineUse(ctx) // damaged metadata must not keep a dead drive in the store
-	var bytes int64
-	for _, g := range use.Groups {
-		if g.Cause != meta.CauseCrash {
-			bytes += g.Bytes[id]
-		}
-	}
-	if bytes == 0 {
+	left, _ := h.upkeep.QuarantinedOn(ctx, id) // damaged metadata must not keep a dead drive in the store
+	if left.Total() == 0 || !h.drives.Set.State(id).Readable() {
 		return nil
 	}
-	return []string{fmt.Sprintf("Drive %s has %s of quarantined data, which stay on it and are not moved. "+
-		"Keep the drive as it is if you may want them back, or want to undo a rollback: see 'strake quarantine list'.", h.drives.Label(id), units.FormatSize(bytes))}
+	name := h.drives.Label(id)
+	advice := "Keep the drive as it is if you may want them back, or want to undo a rollback"
+	if left.Pending == left.Total() {
+		advice = "Keep the drive as it is until " + shell.Inline("strake drive evacuate %s", name) + " has copied them"
+	}
+	return []string{fmt.Sprintf("Drive %s has %s of quarantined data that were not copied to other drives. %s: see 'strake quarantine list'.",
+		name, units.FormatSize(left.Total()), advice)}
 }

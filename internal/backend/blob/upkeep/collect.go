@@ -226,6 +226,11 @@ func (gc *collector) deleteSegment(ctx context.Context, s fsapi.Segment, chunks 
 	}
 	gc.o.Store.InvalidateLocation(s.ID)
 	if quarantined {
+		for _, p := range blob.PartsOf(0, s.Copies...) {
+			if gc.isLeaving(p.Drive) { // its evacuation has left the segment to GC, and may have ended
+				gc.SweepSoon(p.Drive)
+			}
+		}
 		return nil
 	}
 	ctx, cancel := withCancelGrace(ctx)

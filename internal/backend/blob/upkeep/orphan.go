@@ -77,6 +77,7 @@ type orphanSweep struct {
 	hadOtherOwner map[fsapi.DriveID]bool // answers of Options.HadOtherOwner
 	unreadable    []adopt.Parts          // to be deleted if a full metadata scan allows it
 	keptChanged   bool                   // the index must load its keptSet again
+	copyErr       error                  // the last outage that has kept something on a leaving drive
 }
 
 func (gc *collector) newOrphanSweep(o GCOptions) *orphanSweep {
@@ -161,6 +162,7 @@ func (s *orphanSweep) listAndDecide(ctx context.Context) (err error) {
 		func(ctx context.Context) error { return s.reviewQuarantined(ctx, quarantined) },
 		s.boundCrashLeftovers,
 		s.deleteUnreadable,
+		s.copyOffLeavingDrives,
 		func(ctx context.Context) error { return s.dropTombstones(ctx, tombstones) },
 		s.recordExamined,
 	} {

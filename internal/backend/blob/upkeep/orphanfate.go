@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -233,11 +232,8 @@ func (s *orphanSweep) adoptSegment(ctx context.Context, o *orphan, c *adopt.Cand
 		return s.endQuarantine(ctx, o.id)
 	}
 	q := o.quarantine
-	if q.Damaged, q.Bytes = false, maps.Clone(q.Bytes); left == 0 {
+	if q.Damaged, q.Bytes, q.CopiedTo = false, nil, nil; left == 0 {
 		q.Cause = meta.CauseRollback
-	}
-	for id, n := range q.Bytes {
-		q.Bytes[id] = int64(left * float64(n))
 	}
 	return s.putQuarantine(ctx, o, q)
 }

@@ -7,15 +7,12 @@ import (
 	"maps"
 	"reflect"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/adopt"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/units"
 )
 
 // QuarantineTime is how long a segment stays in quarantine, and how long a meta.UndoHold lasts.
@@ -143,6 +140,12 @@ func (s *orphanSweep) reviewAdopted(ctx context.Context, o *orphan, seg *fsapi.S
 		s.keptChanged = true
 		return s.endQuarantine(ctx, o.id)
 	}
+	if q := o.quarantine; len(q.Bytes) > 0 && seg.Condemned.IsZero() { // its adoption or deletion was interrupted
+		q.Bytes, q.CopiedTo, s.keptChanged = nil, nil, true
+		if err := s.putQuarantine(ctx, o, q); err != nil {
+			return err
+		}
+	}
 	if !s.wantsNewFiles(&o.quarantine) {
 		return nil
 	}
@@ -172,7 +175,7 @@ func (gc *collector) crashExcess(ctx context.Context, leftovers DriveBytes) Driv
 // FreeCrashLeftovers applies the bound on the leftovers of crashes now, for a write that has no other space. It reports
 // whether it has deleted anything. It lists the drives only if they exceed the bound, and once for the same excess.
 func (f SpaceFreer) FreeCrashLeftovers(ctx context.Context) (freed bool, err error) {
-	use, err := f.gc.QuarantineUse(ctx)
+	use, err := f.gc.cachedQuarantine(ctx)
 	i := slices.IndexFunc(use.Groups, func(g QuarantineGroup) bool { return g.Cause == meta.CauseCrash && !g.Until.IsZero() })
 	if err != nil || i < 0 {
 		return false, err
@@ -261,123 +264,4 @@ func (gc *collector) quarantineIfHeld(ctx context.Context, s *fsapi.Segment) (he
 	}
 	defer gc.quarantineUse.invalidate()
 	return true, gc.o.Meta.PutQuarantine(ctx, s.ID, q)
-}
-
-// QuarantineGroup sums up the quarantined segments of one cause.
-type QuarantineGroup struct {
-	Cause    meta.QuarantineCause
-	Segments int64
-	Bytes    DriveBytes
-	// Until is the earliest time at which the first of them is deleted; zero: they stay until they are released.
-	Until time.Time
-}
-
-// QuarantineUse is what the quarantine holds.
-type QuarantineUse struct {
-	Groups []QuarantineGroup
-	// HoldUntil is the end of the meta.UndoHold, or zero.
-	HoldUntil time.Time
-}
-
-// Advice returns a sentence for the owner of a full store, or "" if the quarantine takes no space and will take none.
-func (u *QuarantineUse) Advice() string {
-	var bytes int64
-	for _, g := range u.Groups {
-		for _, n := range g.Bytes {
-			bytes += n
-		}
-	}
-	switch {
-	case !u.HoldUntil.IsZero():
-		return "Data from before the last rollback or recovery is kept for an undo, so deleting it frees no space until you run 'strake quarantine release'."
-	case bytes > 0:
-		return units.FormatSize(bytes) + " are in quarantine: 'strake quarantine list' shows why, and how to release them."
-	}
-	return ""
-}
-
-// isDue reports whether a sweep may find something to end at the time now.
-func (u *QuarantineUse) isDue(now time.Time) bool {
-	passed := func(t time.Time) bool { return !t.IsZero() && !t.After(now) }
-	return passed(u.HoldUntil) || slices.ContainsFunc(u.Groups, func(g QuarantineGroup) bool { return passed(g.Until) })
-}
-
-// quarantineCache spares status a scan of the quarantine records. Safe for concurrent use.
-type quarantineCache struct {
-	valid atomic.Bool
-	mu    sync.Mutex
-	use   QuarantineUse // guarded by mu
-	at    time.Time     // of the scan; guarded by mu
-}
-
-// quarantineCacheAge bounds how long a follower, which changes nothing itself, shows an old result.
-const quarantineCacheAge = time.Hour
-
-func (c *quarantineCache) invalidate() { c.valid.Store(false) }
-
-// QuarantineUse returns what the sweeps have found so far. The caller must not modify it. Safe for concurrent use.
-func (gc *collector) QuarantineUse(ctx context.Context) (QuarantineUse, error) {
-	c, now := &gc.quarantineUse, gc.o.Clock.Now()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.valid.Swap(true) && isRecent(now, c.at, quarantineCacheAge) {
-		return c.use, nil
-	}
-	use, err := gc.scanQuarantine(ctx)
-	if c.use, c.at = use, now; err != nil {
-		c.invalidate()
-	}
-	return use, err
-}
-
-func (gc *collector) scanQuarantine(ctx context.Context) (use QuarantineUse, err error) {
-	t, err := gc.o.Meta.Timeline(ctx)
-	if err != nil {
-		return use, err
-	}
-	if t.Hold.Active() {
-		use.HoldUntil = t.Hold.Since.Add(QuarantineTime)
-	}
-	err = gc.o.Meta.Quarantined(ctx, func(_ fsapi.SegmentID, q meta.Quarantine) {
-		var until time.Time
-		if expires(&q) {
-			until = quarantineStart(&q, t.Hold).Add(QuarantineTime)
-		}
-		i := slices.IndexFunc(use.Groups, func(g QuarantineGroup) bool { return g.Cause == q.Cause && g.Until.IsZero() == until.IsZero() })
-		if i < 0 {
-			i, use.Groups = len(use.Groups), append(use.Groups, QuarantineGroup{Cause: q.Cause, Bytes: DriveBytes{}, Until: until})
-		}
-		g := &use.Groups[i]
-		g.Segments++
-		g.Bytes.Add(1, q.Bytes)
-		if until.Before(g.Until) {
-			g.Until = until
-		}
-	})
-	return use, err
-}
-
-// keptSet has the recorded segments that would go into quarantine if they died. Their dead bytes are not free space, and
-// compacting them would only take more. It is immutable, and nil is empty.
-type keptSet struct {
-	hold    meta.UndoHold
-	adopted map[fsapi.SegmentID]bool
-}
-
-func (k *keptSet) has(id fsapi.SegmentID) bool {
-	return k != nil && (k.hold.Covers(id) || k.adopted[id])
-}
-
-func loadKeptSet(ctx context.Context, m Meta) (*keptSet, error) {
-	t, err := m.Timeline(ctx)
-	if err != nil {
-		return nil, err
-	}
-	k := &keptSet{hold: t.Hold, adopted: map[fsapi.SegmentID]bool{}}
-	err = m.Quarantined(ctx, func(id fsapi.SegmentID, q meta.Quarantine) {
-		if q.Cause != meta.CauseForeign && !k.hold.Covers(id) {
-			k.adopted[id] = true
-		}
-	})
-	return k, err
 }

@@ -291,6 +291,9 @@ func TestUndoHold(t *testing.T) {
 			if free, err := r.up.Space.Garbage(t.Context()); err != nil || free[1] != 0 {
 				t.Errorf("counted as free: %v, %v", free, err)
 			}
+			if use, err := r.up.QuarantineUse(t.Context()); err != nil || len(use.Groups) != 1 || use.Groups[0].Bytes[1] < 60_000 {
+				t.Errorf("before GC has dropped its record, the quarantine shows %+v, %v", use, err)
+			}
 			r.write("later", blob.Segment, random(3, 60_000))
 			r.remove("later")
 			r.wantBlobsAfterGC(2)

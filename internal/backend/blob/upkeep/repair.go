@@ -180,7 +180,11 @@ func (mg *migrator) runEvacuate(ctx context.Context, t *job.Task) error {
 			})
 		})
 		fullPass := after.IsZero()
-		if err := m.jobError(err, "segments could not be moved away"); err != nil || fullPass && found.Load() == 0 {
+		if err := m.jobError(err, "segments could not be moved away"); err != nil {
+			return err
+		}
+		if fullPass && found.Load() == 0 {
+			_, err := mg.collector.evacuateQuarantine(ctx, id)
 			return err
 		}
 		after = fsapi.SegmentID{} // repeat until a full pass finds nothing

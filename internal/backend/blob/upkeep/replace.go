@@ -72,10 +72,22 @@ func (mg *migrator) runReplace(ctx context.Context, t *job.Task) error {
 			return err
 		}
 		if fullPass && r.found.Load() == 0 {
-			t.SetNote("everything is copied: the old disk can be removed")
-			return mg.o.OnReplaced(ctx, from)
+			return mg.finishReplace(ctx, t, from)
 		}
 	}
+}
+
+// finishReplace forgets a drive that no record lists any more.
+func (mg *migrator) finishReplace(ctx context.Context, t *job.Task, from fsapi.DriveID) error {
+	left, err := mg.collector.evacuateQuarantine(ctx, from)
+	if err != nil {
+		return err
+	}
+	t.SetNote("everything is copied: the old disk can be removed")
+	if left.Total() > 0 && mg.o.Drives.State(from).Readable() {
+		t.SetNote("all data in use is copied: keep the old disk for its quarantined data")
+	}
+	return mg.o.OnReplaced(ctx, from)
 }
 
 // replacePass is one pass over all segments.

@@ -397,5 +397,12 @@ func (sched *scheduler) drivesInUse(ctx context.Context, ids map[fsapi.DriveID][
 		}
 		return len(used) < len(ids)
 	})
+	for id := range ids {
+		if err == nil && !used[id] && sched.o.Drives.State(id) == drive.Draining {
+			var left LeftBehind
+			left, err = sched.collector.QuarantinedOn(ctx, id)
+			used[id] = left.Pending > 0
+		}
+	}
 	return used, err
 }

@@ -42,6 +42,8 @@ type segmentIndex struct {
 	needed     map[fsapi.SegmentID]int64      // see SpaceFreer.SetNeeded
 	garbage    map[fsapi.SegmentID]DriveBytes // dead and expendable bytes
 	garbageSum DriveBytes
+	keptDead   map[fsapi.SegmentID]DriveBytes // the dead bytes of the segments in kept
+	keptSum    map[meta.QuarantineCause]DriveBytes
 
 	kept atomic.Pointer[keptSet] // stored by rebuild
 }
@@ -75,6 +77,8 @@ func (x *segmentIndex) read(ctx context.Context, fn func()) error {
 		}
 		x.garbageSum.Add(-1, x.garbage[id])
 		delete(x.garbage, id)
+		x.keptSum[x.kept.Load().cause(id)].Add(-1, x.keptDead[id])
+		delete(x.keptDead, id)
 		if err == nil {
 			x.classify(meta.SegmentUse{Segment: s.Segment, LiveBytes: live})
 		}
@@ -89,6 +93,7 @@ func (x *segmentIndex) rebuild(ctx context.Context) error {
 		return err
 	}
 	x.kept.Store(kept)
+	x.keptDead, x.keptSum = map[fsapi.SegmentID]DriveBytes{}, map[meta.QuarantineCause]DriveBytes{}
 	for c := range x.sets {
 		x.sets[c] = map[fsapi.SegmentID]int64{}
 	}
@@ -112,6 +117,7 @@ func (x *segmentIndex) classify(s meta.SegmentUse) {
 		add(classEvictable, due)
 	}
 	if x.kept.Load().has(s.ID) {
+		x.countKept(&s)
 		return
 	}
 	if liveBelow(s, x.o.LiveRatio) || s.LiveBytes > 0 && s.Payload < x.o.Store.Options().SegmentBytes/mergeFactor && !x.o.holdsManyChunks(s) {
@@ -134,6 +140,22 @@ func (x *segmentIndex) classify(s meta.SegmentUse) {
 	} else if isWorthFreeing(&s.Segment, s.LiveBytes) {
 		add(classGarbage, s.LiveBytes<<20/s.Payload)
 	}
+}
+
+// countKept counts the bytes that a segment would free if it were not kept. REQUIRES mu.
+func (x *segmentIndex) countKept(s *meta.SegmentUse) {
+	if !isWorthFreeing(&s.Segment, s.LiveBytes) {
+		return
+	}
+	dead, cause := DriveBytes{}, x.kept.Load().cause(s.ID)
+	for i := range s.Copies {
+		dead.addCopy(&s.Segment, &s.Copies[i], 1-float64(s.LiveBytes)/float64(s.Payload))
+	}
+	if x.keptSum[cause] == nil {
+		x.keptSum[cause] = DriveBytes{}
+	}
+	x.keptDead[s.ID] = dead
+	x.keptSum[cause].Add(1, dead)
 }
 
 // expiry reports whether a segment has an evictable copy, and returns when the first expires unless it is read.

@@ -1,0 +1,199 @@
+package upkeep
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/strakefs/strake/internal/backend/blob"
+	"github.com/strakefs/strake/internal/backend/blob/adopt"
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// Quarantined segments have no record by which a job could move them off a leaving drive. The orphan sweep copies them, byte
+// for byte, since their key may be missing or some frames damaged. The originals stay. So do the segments of another store,
+// whose metadata names that drive.
+
+// isLeaving reports whether a drive is being emptied or replaced, reachable or not.
+func (gc *collector) isLeaving(id fsapi.DriveID) bool {
+	return gc.o.Drives.State(id).Leaving() || gc.o.ReplacementOf(id) != 0
+}
+
+// isCopiedOff reports whether a drive that stays has a copy of what one drive has of a quarantined segment.
+func (gc *collector) isCopiedOff(q *meta.Quarantine, from fsapi.DriveID) bool {
+	to := q.CopiedTo[from]
+	_, has := q.Bytes[to]
+	return has && !gc.isLeaving(to) && gc.o.Drives.State(to).Readable()
+}
+
+// LeftBehind is the quarantined data, in bytes, that would leave the store together with a drive.
+type LeftBehind struct {
+	Pending int64 // an evacuation or replacement copies it
+	Stuck   int64 // it cannot be read, or no other drive takes it
+	Foreign int64 // it is another store's
+}
+
+// Total returns the sum.
+func (l LeftBehind) Total() int64 { return l.Pending + l.Stuck + l.Foreign }
+
+// QuarantinedOn returns what the sweeps have found on a drive, and have not copied off it. It scans the quarantine records.
+func (gc *collector) QuarantinedOn(ctx context.Context, id fsapi.DriveID) (left LeftBehind, err error) {
+	var records []meta.Quarantine
+	err = gc.o.Meta.Quarantined(ctx, func(_ fsapi.SegmentID, q meta.Quarantine) {
+		if q.Bytes[id] > 0 {
+			records = append(records, q)
+		}
+	})
+	for i := range records {
+		q := &records[i]
+		switch to, tried := q.CopiedTo[id]; {
+		case q.Cause == meta.CauseForeign:
+			left.Foreign += q.Bytes[id]
+		case tried && to == 0:
+			left.Stuck += q.Bytes[id]
+		case !gc.isCopiedOff(q, id):
+			left.Pending += q.Bytes[id]
+		}
+	}
+	return left, err
+}
+
+// evacuateQuarantine is the last step of a job that empties a drive. It fails if trying again may copy more.
+func (gc *collector) evacuateQuarantine(ctx context.Context, id fsapi.DriveID) (LeftBehind, error) {
+	t, err := gc.o.Meta.Timeline(ctx)
+	if err != nil {
+		return LeftBehind{}, err
+	}
+	left, err := gc.QuarantinedOn(ctx, id)
+	if err != nil {
+		return left, err
+	}
+	if due, _ := gc.dues.get(id); !due && !t.Awaits(id) && left.Pending+left.Stuck == 0 {
+		return left, nil
+	}
+	s := gc.newOrphanSweep(GCOptions{})
+	_, sweepErr := s.run(ctx) // it may be that of an unrelated drive
+	if left, err = gc.QuarantinedOn(ctx, id); err != nil {
+		return left, err
+	}
+	unexamined := t.Awaits(id) && !slices.Contains(s.listed, id)
+	if gc.o.Drives.State(id).Readable() && !gc.o.Preserved(id) && (left.Pending > 0 || unexamined) {
+		return left, errors.Join(fsapi.Errorf(fsapi.Busy, "the drive's quarantined data could not be copied yet (see 'strake quarantine list')"), s.copyErr, sweepErr)
+	}
+	return left, gc.o.Meta.Sync(ctx)
+}
+
+// copyOffLeavingDrives copies the quarantined segments that the listing has found.
+func (s *orphanSweep) copyOffLeavingDrives(ctx context.Context) error {
+	if s.adoptOnly || !slices.ContainsFunc(slices.Concat(s.listed, s.unlisted), s.isLeaving) {
+		return nil
+	}
+	for _, id := range sortedIDs(s.orphans) {
+		o, err := s.loadOrphan(ctx, s.orphans[id])
+		if err != nil {
+			return err
+		}
+		if !o.quarantined || o.quarantine.Cause == meta.CauseForeign {
+			continue
+		}
+		for _, from := range slices.Sorted(maps.Keys(o.quarantine.Bytes)) {
+			if err := s.copyOff(ctx, o, from); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// copyOff copies what one drive has of a segment if that is necessary, and records the outcome.
+func (s *orphanSweep) copyOff(ctx context.Context, o *orphan, from fsapi.DriveID) error {
+	q := o.quarantine
+	if !s.isLeaving(from) || s.isCopiedOff(&q, from) {
+		return nil
+	}
+	parts := slices.DeleteFunc(slices.Clone(o.parts), func(p adopt.Part) bool { return p.Drive != from })
+	if replicas := o.parts.Replicas(); len(parts) == 0 && len(replicas) > 0 { // the drive is dead, and any replica will do
+		parts = replicas[:1]
+	}
+	if len(parts) == 0 {
+		return nil
+	}
+	var to fsapi.DriveID
+	var err error
+	for i := 0; i < len(parts) && err == nil; i++ {
+		to, err = s.copyPart(ctx, o, &parts[i], s.o.ReplacementOf(from))
+	}
+	switch {
+	case ctx.Err() != nil:
+		return ctxErr(ctx)
+	case fsapi.IsInaccessible(err):
+		s.copyErr, s.report.Unfinished = err, true
+		return nil
+	case err != nil: // it must not keep a failing drive in the store. The owner is told, and each sweep tries again
+		s.o.Log.Warn("quarantined data cannot be copied off a drive", "segment", o.id, "drive", from, "err", err)
+	}
+	q.Bytes, q.CopiedTo = s.bytesOf(o.parts, q.Bytes), map[fsapi.DriveID]fsapi.DriveID{}
+	maps.Copy(q.CopiedTo, o.quarantine.CopiedTo)
+	q.CopiedTo[from] = to
+	return s.putQuarantine(ctx, o, q)
+}
+
+// copyPart gives a staying drive a copy of p, adds that to o.parts, and returns the drive. replacement may be 0.
+func (s *orphanSweep) copyPart(ctx context.Context, o *orphan, p *adopt.Part, replacement fsapi.DriveID) (fsapi.DriveID, error) {
+	twins := slices.DeleteFunc(slices.Clone(o.parts), func(t adopt.Part) bool { return t.Blob.Name != p.Blob.Name || t.Drive == p.Drive })
+	digest, err := drive.DigestOf(ctx, p.On, p.Blob.Name)
+	for i := 0; i < len(twins) && fsapi.IsDamage(err); i++ {
+		p = &twins[i]
+		digest, err = drive.DigestOf(ctx, p.On, p.Blob.Name)
+	}
+	if err != nil {
+		return 0, err
+	}
+	to, err := s.chooseTarget(ctx, o, p, replacement)
+	if err != nil {
+		return 0, err
+	}
+	if err := drive.CopyVerified(ctx, p.On, p.Blob, digest, to, p.Blob.Name); err != nil {
+		return 0, err
+	}
+	copied := *p
+	if copied.On, copied.Drive = to, to.Info().ID; !o.parts.IsOn(copied.Drive) {
+		o.parts = append(o.parts, copied)
+	}
+	return copied.Drive, s.limiter.Wait(ctx, p.Size)
+}
+
+// chooseTarget prefers a further drive of the same tier, then one that has the part already, and then another tier.
+func (s *orphanSweep) chooseTarget(ctx context.Context, o *orphan, p *adopt.Part, replacement fsapi.DriveID) (drive.Drive, error) {
+	if s.o.Drives.State(replacement).Writable() && !o.parts.IsOn(replacement) {
+		return s.o.Drives.Drive(replacement)
+	}
+	request := blob.PlacementRequest{Tier: p.On.Info().Tier, Desired: 1, Min: 1, BytesPerDrive: p.Size}
+	var twin drive.Drive
+	for _, other := range o.parts {
+		if s.isLeaving(other.Drive) {
+			continue
+		}
+		if request.SameCopy = append(request.SameCopy, other.Drive); other.Blob.Name == p.Blob.Name {
+			twin = other.On
+		}
+	}
+	drives, err := s.o.Drives.Place(ctx, request)
+	switch {
+	case err == nil:
+		return drives[0], nil
+	case twin != nil:
+		return twin, nil
+	case p.IsShard: // a record has all shards on one tier
+		return nil, err
+	}
+	for _, request.Tier = range fsapi.Tiers() {
+		if drives, err := s.o.Drives.Place(ctx, request); err == nil {
+			return drives[0], nil
+		}
+	}
+	return nil, err
+}
