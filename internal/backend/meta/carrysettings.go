@@ -103,6 +103,38 @@ func (c Carry) carryKey(ctx context.Context, key []byte, sinceBaseline bool) err
 	})
 }
 
+// SettingName returns the name of the setting that a key belongs to.
+func SettingName(key []byte) (name string, ok bool) {
+	if !IsSettingKey(key, "") {
+		return "", false
+	}
+	return string(key[1:]), true
+}
+
+// Conflicts calls fn for each selected setting that differs between the baseline, the present metadata and the restored one, and
+// exists in the first two. restored is empty if the restored metadata lacks it. The slices are valid only during the call.
+func (c Carry) Conflicts(ctx context.Context, selected func(setting string) bool, fn func(setting string, restored []byte)) error {
+	return scanAll(ctx, c.From, []byte{tabSetting}, func(key, present []byte) error {
+		name := string(key[1:])
+		if !selected(name) {
+			return nil
+		}
+		baseline, existed, err := c.From.Get(baselineKey(key))
+		if err != nil || !existed {
+			return err
+		}
+		restored, err := c.To.Setting(ctx, name)
+		if err != nil && !errors.Is(err, fsapi.NotExist) {
+			return err
+		}
+		now, then := sha256.Sum256(present), sha256.Sum256(restored)
+		if now != then && !bytes.Equal(baseline, now[:]) && !bytes.Equal(baseline, then[:]) {
+			fn(name, restored)
+		}
+		return nil
+	})
+}
+
 // DirectoryXattrs carries extended attributes of the directories that exist in both states, and were changed after since. For each
 // name, merge has a function that returns the new value. nil stands for no attribute, in its arguments too.
 func (c Carry) DirectoryXattrs(ctx context.Context, since time.Time, merge map[string]func(restored, present []byte) []byte) error {

@@ -95,6 +95,11 @@ func (c Carry) copyRecords(ctx context.Context, prefix []byte) error {
 }
 
 func (c Carry) copyRecord(w kv.Tx, key []byte) error {
+	if IsCounter(key) { // an engine may ignore a plain value when it adds to it
+		n, err := c.From.Counter(key)
+		w.Add(key, n)
+		return err
+	}
 	value, _, err := c.From.Get(key)
 	if err != nil {
 		return err

@@ -95,6 +95,13 @@ func (f *RemainingFile) Extents(ctx context.Context, remains kv.Reader, fn func(
 	})
 }
 
+// Xattrs calls fn for the file's extended attributes in remains. value is valid only during the call.
+func (f *RemainingFile) Xattrs(remains kv.Reader, fn func(name string, value []byte) error) error {
+	return scanPrefix(remains, inoKey(nil, tabXattr, f.Volume, f.Ino), func(k, v []byte) (bool, error) {
+		return true, fn(string(k[inoKeyLen:]), v)
+	})
+}
+
 // NextVolumeID returns the id that the next new volume will get.
 func NextVolumeID(ctx context.Context, s *Store) (id fsapi.VolumeID, err error) {
 	abort := errors.New("the id is not taken")
