@@ -22,12 +22,16 @@ type fsckCmd struct {
 	Rebuild    bool     `help:"Rebuild the metadata from the drives alone; needs no server."`
 	Drive      []string `help:"With --rebuild: a drive to read, the path of its directory or the URL of its bucket; may be given several times (default: those inside the data directory and in the configuration, or else those on the mounted disks)." aliases:"from" placeholder:"DIR|URL" sep:"none"`
 	AcceptLoss bool     `help:"Go on from the last consistent state if the metadata journal has a gap, and save later files in /lost+found. For a store in a bucket, or with --rebuild."`
+	DryRun     bool     `help:"With --accept-loss, for a store in a bucket: show what would be lost, and change nothing."`
 	Online     bool     `help:"Ask the running server instead of opening the data directory."`
 }
 
 func (c *fsckCmd) Run(g *globals) error {
 	v := &checkPrinter{g: g, bar: newProgress(g)}
 	defer v.bar.clear()
+	if c.DryRun && (!c.AcceptLoss || c.Rebuild) {
+		return fsapi.Errorf(fsapi.Invalid, "--dry-run is for --accept-loss of a store in a bucket: to try a rebuild, run 'strake meta restore --drive DIR --dry-run'")
+	}
 	if c.Online || g.Server != "" {
 		if c.AcceptLoss {
 			return fsapi.Errorf(fsapi.Invalid, "--accept-loss is for a store that does not start: "+

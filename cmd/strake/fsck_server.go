@@ -5,6 +5,7 @@ package main
 import (
 	"cmp"
 	"errors"
+	"fmt"
 
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -28,12 +29,15 @@ func (c *fsckCmd) runOffline(g *globals, v *checkPrinter) error {
 		return err
 	}
 	if c.AcceptLoss {
-		err = recovery.AcceptLoss(g.ctx, daemon.OpenOffline, cfg, c.request(), v.event, note)
+		err = c.acceptLoss(g, cfg, v, note)
 	} else {
 		err = recovery.Fsck(g.ctx, c.opener(), cfg, c.request(), v.event)
 	}
 	if errors.Is(err, fsapi.Busy) {
 		err = fsapi.Errorf(fsapi.Busy, "%s is in use by a server: 'strake fsck --online' checks it without stopping the server", cfg.Data.Dir)
+	}
+	if c.DryRun {
+		return err
 	}
 	if err = v.end(err); err != nil && !errors.Is(err, errProblems) {
 		return err
@@ -42,6 +46,22 @@ func (c *fsckCmd) runOffline(g *globals, v *checkPrinter) error {
 		noteGroup(cfg.Group)
 		return v.end(recovery.Fsck(g.ctx, c.opener(), cfg, c.request(), v.event))
 	}), err)
+}
+
+// acceptLoss closes the gap of a store in a bucket, and prints the plan.
+func (c *fsckCmd) acceptLoss(g *globals, cfg config.Config, v *checkPrinter, note func(string)) error {
+	req := recovery.AcceptLossRequest{Check: c.request(), DryRun: c.DryRun, Notify: note}
+	r, err := recovery.AcceptLoss(g.ctx, daemon.OpenOffline, cfg, req, v.event)
+	v.bar.clear()
+	switch {
+	case err != nil, g.JSON && !c.DryRun: // the verdict stays the last line
+		return err
+	case r.Gap != "" || g.JSON:
+		return c.printRestored(g, &r, c.DryRun)
+	case c.DryRun:
+		fmt.Fprintln(g.out.w, "the metadata journal lacks no changes: nothing would be lost")
+	}
+	return nil
 }
 
 // opener takes a store in a bucket over from its server only for a repair.

@@ -198,7 +198,7 @@ type metaRestoreCmd struct {
 	DryRun bool     `help:"Show what would be restored and which files would be lost, and change nothing."`
 
 	LoseRetained bool `help:"Restore even if files under retention, or their protection, are lost by it. They are listed."`
-	AcceptLoss   bool `help:"Undo even if the quarantine has ended, and the content of some files is gone."`
+	AcceptLoss   bool `help:"Undo even if the quarantine has ended, and the content of some files is gone; or if the journal in a bucket has a further gap."`
 }
 
 // absolute makes local paths absolute, and leaves URLs unchanged.

@@ -82,12 +82,14 @@ func (c *metaLoadCmd) Run(g *globals) error {
 	if in.total == 0 { // a pipe or terminal may block
 		in.r = untilInterrupted(g.ctx, in.r)
 	}
-	undoable, err := recovery.MetaLoad(g.ctx, cfg, in, ask)
+	loaded, err := recovery.MetaLoad(g.ctx, cfg, in, ask)
 	if err != nil {
 		return err
 	}
-	if in.bar.clear(); undoable {
-		g.noteAll([]string{"the drives had newer metadata than the dump; " + c.undoAdvice(g, cfg.Group)})
+	in.bar.clear()
+	g.noteAll(loaded.Lines(false))
+	if loaded.Undoable {
+		g.noteAll([]string{"the dump may lack later changes; " + c.undoAdvice(g, cfg.Group)})
 	}
 	node := cfg
 	if cfg.Group != 0 {
@@ -128,7 +130,7 @@ func (c *metaHistoryCmd) Run(g *globals) error {
 	req := recovery.RestoreRequest{From: from, Drives: drives, Ask: passwordPrompt()}
 	if len(from)+len(drives) == 0 { // only the metadata knows all drives
 		if err := withVoter(cfg, &req); err != nil {
-			return err
+			g.noteAll([]string{"only the configured drives are listed: " + err.Error()})
 		}
 	}
 	spans, err := recovery.MetaHistory(g.ctx, cfg, req)
@@ -170,7 +172,7 @@ func withVoter(cfg config.Config, req *recovery.RestoreRequest) error {
 		return err
 	}
 	voter, ok, err := agent.OpenStoppedVoter(cfg)
-	if ok {
+	if ok && err == nil {
 		req.Voter = voter
 	}
 	return err
@@ -185,7 +187,9 @@ func (c *metaRestoreCmd) restore(g *globals, vet recovery.Vet, cfg config.Config
 		LoseRetained: c.LoseRetained, AcceptLoss: c.AcceptLoss, Ask: passwordPrompt(), Vet: vet,
 	}
 	if c.goesBack() {
-		if err := withVoter(cfg, &req); err != nil {
+		if err := withVoter(cfg, &req); err != nil && c.DryRun && len(from.backups) > 0 {
+			g.noteAll([]string{"only the backup is tried, since the restore itself would fail on this node: " + err.Error()})
+		} else if err != nil {
 			return err
 		}
 	}
@@ -194,10 +198,18 @@ func (c *metaRestoreCmd) restore(g *globals, vet recovery.Vet, cfg config.Config
 		return err
 	}
 	v.bar.clear()
+	if err := c.printRestored(g, &r, c.DryRun); err != nil || c.DryRun {
+		return err
+	}
+	return v.end(nil)
+}
+
+// printRestored prints what a restore has done, or would do.
+func (f configFlags) printRestored(g *globals, r *recovery.RestoreResult, dryRun bool) error {
 	switch {
 	case g.JSON: // one line, as the events are
-		err = json.NewEncoder(g.out.w).Encode(r)
-	case c.DryRun:
+		return json.NewEncoder(g.out.w).Encode(r)
+	case dryRun:
 		fmt.Fprintf(g.out.w, "would restore the metadata as of %s\n", r.As.Format(time.RFC3339Nano))
 	default:
 		fmt.Fprintf(g.out.w, "restored the metadata as of %s\n", r.As.Format(time.RFC3339Nano))
@@ -205,16 +217,13 @@ func (c *metaRestoreCmd) restore(g *globals, vet recovery.Vet, cfg config.Config
 			fmt.Fprintf(g.out.w, "the previous metadata is in %s\n", r.Kept)
 		}
 	}
-	if !g.JSON {
-		printPlan(g.out.w, &r.Plan, c.DryRun)
+	for _, line := range r.Lines(dryRun) {
+		fmt.Fprintln(g.out.w, line)
 	}
-	if r.Undoable && !g.JSON && !c.DryRun {
-		fmt.Fprintln(g.out.w, c.undoAdvice(g, cfg.Group))
+	if r.Undoable && !dryRun {
+		fmt.Fprintln(g.out.w, f.undoAdvice(g, r.Group))
 	}
-	if c.DryRun {
-		return err
-	}
-	return v.end(err)
+	return nil
 }
 
 // undoAdvice names the command that undoes the restore of a group.
@@ -223,41 +232,16 @@ func (f configFlags) undoAdvice(g *globals, group uint32) string {
 	if g.Data != defaultData() {
 		command += " --data " + shell.Quote(g.Data)
 	}
-	for _, flag := range [][2]string{{"config", f.Config}, {"password-file", f.PasswordFile}} {
+	for _, flag := range [][2]string{{"config", f.Config}, {"password-file", f.PasswordFile}, {"bucket", f.Bucket}} {
 		if flag[1] != "" {
 			command += " --" + flag[0] + " " + shell.Quote(flag[1])
 		}
+	}
+	if f.Lease {
+		command += " --single-writer-lease"
 	}
 	if group != 0 {
 		command += fmt.Sprint(" --group ", group)
 	}
 	return "to undo this within 30 days, stop the server and run: " + command
-}
-
-// printPlan prints what a restore has cost, or would cost.
-func printPlan(w io.Writer, p *recovery.Plan, dryRun bool) {
-	var lines []string
-	were, needs := "were", ""
-	if dryRun {
-		were, needs = "would be", "; the restore needs --lose-retained"
-		for _, source := range p.Sources {
-			lines = append(lines, "  from "+source)
-		}
-		for _, name := range p.Missing {
-			lines = append(lines, "drive "+name+" cannot be read from here")
-		}
-	}
-	retained := recovery.FileList{Count: p.RetainedLost, Names: p.Retained}
-	lines = slices.Concat(lines,
-		p.Dropped.Lines("these files "+were+" removed, or replaced by their state at that time:"),
-		p.Rescued.Lines("these files were written after the last restore, and "+were+" copied to "+p.RescuedTo+":"),
-		p.ContentLines(0),
-		retained.Lines("these files under retention, or their protection, "+were+" lost"+needs+":"),
-		p.Warnings)
-	if p.Note != "" {
-		lines = append(lines, p.Note)
-	}
-	for _, line := range lines {
-		fmt.Fprintln(w, line)
-	}
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/strakefs/strake/internal/client/pod"
 	"github.com/strakefs/strake/internal/cluster/agent"
 	"github.com/strakefs/strake/internal/core/config"
-	"github.com/strakefs/strake/internal/daemon"
 )
 
 // servePodCmd is `strake serve` for the Helm chart, which alone calls it.
@@ -72,5 +71,5 @@ func (c *servePodCmd) serve(g *globals, p *pod.Pod, cfg *config.Config) error {
 	ctx, cancel := context.WithCancel(g.ctx)
 	defer cancel()
 	go p.Reconcile(ctx)
-	return daemon.Serve(g.ctx, g.signals.holdExit(), *cfg, os.Stdout)
+	return runServer(g, *cfg)
 }

@@ -106,7 +106,7 @@ func (c *recoverCmd) begin(g *globals, cfg config.Config, v *checkPrinter, vet r
 		return nil, err
 	}
 	req := recovery.KitRequest{
-		Drives: absolute(c.Drive), Keys: keys, Vet: vet, AcceptLoss: c.AcceptLoss, ServerGone: c.ServerGone,
+		Drives: absolute(c.Drive), Keys: keys, Vet: vet, AcceptLoss: c.AcceptLoss, ServerGone: c.ServerGone, FirstOnly: g.group != nil,
 		Notify: func(text string) { v.emit(recoverEvent{Note: text}, text) },
 	}
 	req.Undoable = func(group uint32) { req.Notify(c.undoAdvice(g, group)) }

@@ -46,6 +46,14 @@ func (r *restorer) refuseHealthy(number uint32) error {
 	return nil
 }
 
+// refuseNewerVoter fails for a group without a majority, one of whose voters still runs.
+func (r *restorer) refuseNewerVoter(number uint32) error {
+	if r.survivors.Quorum(number).Healthy || r.survivors.Best(number, 0) == "" {
+		return nil
+	}
+	return fmt.Errorf("group %d is not restored, since a voter has newer metadata: %s", number, recoverAdvice(&r.survivors, number))
+}
+
 // skips reports whether a group is skipped because it is healthy. It prints a note for a healthy group.
 func (r *restorer) skips(number uint32) bool {
 	q := r.survivors.Quorum(number)
@@ -94,8 +102,7 @@ func (r *restorer) run(f configFlags, from origins, restore restoreStore) error 
 		if r.skips(number) {
 			continue
 		}
-		if !r.survivors.Quorum(number).Healthy && r.survivors.Best(number, 0) != "" {
-			err := fmt.Errorf("group %d is not restored, since a voter has newer metadata: %s", number, recoverAdvice(&r.survivors, number))
+		if err := r.refuseNewerVoter(number); err != nil {
 			if !r.dryRun {
 				failed = errors.Join(failed, err)
 				continue

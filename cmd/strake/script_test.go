@@ -10,6 +10,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/big"
 	"net"
 	"net/http"
@@ -25,16 +26,41 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/keyring/kms/kmstest"
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/manual"
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/store"
+	"github.com/strakefs/strake/internal/store/recovery"
 	"github.com/strakefs/strake/test/harness"
 	"github.com/strakefs/strake/test/servers"
 )
 
 func TestMain(m *testing.M) {
-	testscript.Main(m, map[string]func(){"strake": main})
+	testscript.Main(m, map[string]func(){"strake": main, "killed-recover": killedRecover})
+}
+
+// killedRecover KIT [DRIVE...] is 'strake recover --accept-loss', which dies after it has committed the metadata.
+func killedRecover() {
+	check := func(err error) {
+		if err != nil {
+			panic(err)
+		}
+	}
+	cfg, err := configFlags{}.load(&globals{Data: os.Getenv("STRAKE_DATA")})
+	check(err)
+	file, err := os.Open(os.Args[1])
+	check(err)
+	req := recovery.KitRequest{Kit: file, Drives: os.Args[2:], AcceptLoss: true, Notify: func(string) {}, Confirm: func([]string) error { return nil }}
+	k, err := recovery.NewKitRecovery(context.Background(), cfg, req)
+	check(err)
+	die := func(context.Context, config.Config, *slog.Logger, keyring.KEK) (_ *store.Store, _ func(context.Context) error, _ error) {
+		os.Exit(0)
+		return
+	}
+	check(k.Restore(context.Background(), die, cfg, nil, func(api.FsckEvent) error { return nil }))
 }
 
 // fastScripts are the scripts of the fast tier: everyday commands, and one loss of each kind.

@@ -48,7 +48,7 @@ func (c *serveCmd) Run(g *globals) error {
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
-	return daemon.Serve(g.ctx, g.signals.holdExit(), cfg, os.Stdout)
+	return runServer(g, cfg)
 }
 
 // serverUser returns the uid of the local server, taken from its socket, or 0 if there is no local server.

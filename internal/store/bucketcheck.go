@@ -23,6 +23,9 @@ func (n *Store) checkSharedObjects(ctx context.Context, sc metascrub.Scope) (fou
 			more, failure := e.CheckObjects(ctx, sc.Deep, sc.Repair)
 			damage, err = append(damage, more...), failure
 		}
+		if err == nil && sc.Repair {
+			err = n.releaseFormerMetadata(ctx)
+		}
 	}
 	for _, d := range damage {
 		found = append(found, metascrub.Finding{Err: d.Err, Repaired: d.Repaired})
@@ -30,17 +33,33 @@ func (n *Store) checkSharedObjects(ctx context.Context, sc metascrub.Scope) (fou
 	return found, err
 }
 
-// checkObjects checks the keyring and the metadata objects, and repairs nothing.
+// releaseFormerMetadata lets a bucket delete the metadata that a restore has replaced, once that cannot be undone any more.
+func (n *Store) releaseFormerMetadata(ctx context.Context) error {
+	e, ok := n.SharedEngine.(*bucket.Engine)
+	if !ok {
+		return nil
+	}
+	t, err := n.Meta.Timeline(ctx)
+	if err != nil || t.Hold.Active() {
+		return err
+	}
+	return e.ReleaseFormer(ctx)
+}
+
+// checkObjects checks the keyring and the metadata objects. A tool also rewrites the damaged copies that a start would, since the
+// store may have no server. A read-only server writes nothing.
 func (f *Follower) checkObjects(ctx context.Context, deep bool) (damage []twin.Damage, err error) {
+	isTool := f.store.ctx == nil
 	if e, ok := f.engine.(*bucket.Follower); ok {
 		if has, err := e.HasTwins(ctx); err != nil || !has { // the next server writes them
 			return nil, err
 		}
-		if damage, err = e.CheckObjects(ctx, deep); err != nil {
+		if damage, err = e.CheckObjects(ctx, deep, isTool); err != nil {
 			return damage, err
 		}
 	}
-	keys, err := f.store.Shared.Scrub(ctx, false)
+	conditional := !f.store.Config.Engine.Lease // otherwise a repair could overwrite a server's new keys
+	keys, err := f.store.Shared.Scrub(ctx, isTool && conditional)
 	beingWritten := func(d twin.Damage) bool { return errors.Is(d.Err, fsapi.Stale) }
 	return append(damage, slices.DeleteFunc(keys, beingWritten)...), err
 }

@@ -21,7 +21,6 @@ import (
 	"github.com/strakefs/strake/internal/backend/erasure"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/kv"
-	"github.com/strakefs/strake/internal/backend/kv/pebble"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/metascrub"
 	"github.com/strakefs/strake/internal/backend/space"
@@ -218,8 +217,6 @@ func (n *Store) openEngine(ctx context.Context, mode datadir.Mode) error {
 		open = n.openFollower
 	} else if n.IsShared() {
 		open = n.bucketEngine
-	} else if err := pebble.UndoInterruptedRepair(n.FS, n.Dir.Meta()); err != nil {
-		return err
 	} else if err := n.RefuseLost(); err != nil {
 		return err
 	}

@@ -167,7 +167,7 @@ func (k *BucketKeyring) fence(log *slog.Logger) error {
 }
 
 // Scrub checks both copies, and with repair rewrites the damaged ones, from memory if need be. The first call also returns what the
-// start has repaired. Only the store's writer may call it. An error means that nothing was checked.
+// start has repaired. With a lease, only its holder may repair. An error means that nothing was checked.
 func (k *BucketKeyring) Scrub(ctx context.Context, repair bool) (found []twin.Damage, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/kv/pebble"
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -150,6 +151,9 @@ func (l Layout) Take(fs osfs.FS) (io.Closer, error) {
 		return nil, fsapi.Wrap(fsapi.IO, err, "lock data directory "+l.Path)
 	}
 	if err := l.finishCommit(fs); err != nil {
+		return nil, errors.Join(err, lock.Close())
+	}
+	if err := pebble.UndoInterruptedRepair(fs, l.Meta()); err != nil { // or a restore takes the metadata for lost
 		return nil, errors.Join(err, lock.Close())
 	}
 	return keepReserve(fs, l, lock), nil

@@ -2,7 +2,6 @@ package datadir
 
 import (
 	"context"
-	"errors"
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/bucket"
@@ -70,15 +69,7 @@ func (n *Node) OpenSharedEngine(ctx context.Context) (SharedEngine, error) {
 	if err != nil {
 		return nil, err
 	}
-	prepare, accept := ctx.Value(acceptLossKey{}).(func(*bucket.Engine) error)
-	o.AcceptLoss = accept
-	e, err := bucket.Open(ctx, o)
-	if err == nil && accept {
-		if err = prepare(e); err != nil {
-			err = errors.Join(err, e.Close())
-		}
-	}
-	return asShared(e, err)
+	return asShared(bucket.Open(ctx, o))
 }
 
 // SharedReader is a read-only engine on metadata that a server elsewhere may be writing.
@@ -109,14 +100,6 @@ func (n *Node) OpenSharedReader(ctx context.Context) (SharedReader, error) {
 		return nil, err
 	}
 	return f, nil
-}
-
-type acceptLossKey struct{}
-
-// AcceptingLoss returns a context with which a store in a bucket opens with bucket.Options.AcceptLoss. prepare gets the
-// engine before any other layer does.
-func AcceptingLoss(ctx context.Context, prepare func(*bucket.Engine) error) context.Context {
-	return context.WithValue(ctx, acceptLossKey{}, prepare)
 }
 
 // asShared converts an engine to the interface without wrapping a nil pointer after an error.

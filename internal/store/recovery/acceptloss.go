@@ -3,126 +3,167 @@ package recovery
 import (
 	"context"
 	"errors"
-	"os"
-	"path/filepath"
-	"time"
 
+	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/bucket"
 	"github.com/strakefs/strake/internal/backend/meta"
-	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/store"
 	"github.com/strakefs/strake/internal/store/datadir"
-	"github.com/strakefs/strake/internal/store/drives"
-	"github.com/strakefs/strake/internal/store/readonly"
 )
 
-// AcceptLoss runs Fsck on a bucket store whose metadata journal may have a gap. It first rolls the store back
-// to the state before the gap, and saves later data in lost+found. If that fails or is interrupted, the gap
-// stays, so that no server deletes this data. The gap counts as a problem of the check. notify receives
-// messages for the user.
-func AcceptLoss(ctx context.Context, open Opener, cfg config.Config, req api.Fsck, emit func(api.FsckEvent) error, notify func(string)) error {
-	if !cfg.Engine.Bucket() {
-		return fsapi.Errorf(fsapi.Invalid, "--accept-loss needs --bucket, or --rebuild for metadata that is restored from drives")
-	}
-	r, err := newRebuild(datadir.Machine{}, cfg, nil, emit)
-	if err != nil {
-		return err
-	}
-	r.notify = notify
-	if err := r.closeGap(ctx, open, consent{irreversible: true}); err != nil {
-		return err
-	}
-	req.Repair = req.Repair || r.journalGap != nil
-	return Fsck(ctx, open, cfg, req, r.emitCheck)
+// AcceptLossRequest holds the arguments of AcceptLoss.
+type AcceptLossRequest struct {
+	Check  api.Fsck
+	DryRun bool // only make the plan; the server may run
+	// Notify shows a progress message to the user. It may be nil.
+	Notify  func(text string)
+	Machine datadir.Machine // zero: the real one
 }
 
-// noteGap reports a gap in the journal of a bucket store, once.
-func (r *rebuild) noteGap(loss *bucket.Loss) error {
-	if loss == nil || r.journalGap != nil {
+// AcceptLoss runs Fsck on a bucket store whose metadata journal may have a gap. It first restores the state before the gap, and
+// saves later data in lost+found. The later metadata stays in the bucket, so RestoreRequest.Undo leads to it once the lost objects
+// are back. The gap counts as a problem of the check. Without a gap the result is zero.
+func AcceptLoss(ctx context.Context, open Opener, cfg config.Config, req AcceptLossRequest, emit func(api.FsckEvent) error) (out RestoreResult, err error) {
+	if !cfg.Engine.Bucket() {
+		return out, fsapi.Errorf(fsapi.Invalid, "--accept-loss needs --bucket, or --rebuild for metadata that is restored from drives")
+	}
+	r, err := newRebuild(req.Machine, cfg, nil, emit)
+	if err != nil {
+		return out, err
+	}
+	if req.Notify != nil {
+		r.notify = req.Notify
+	}
+	out, err = r.acceptLoss(ctx, req.DryRun)
+	if err := errors.Join(err, r.CloseLayers()); err != nil || req.DryRun {
+		return out, err
+	}
+	r.finder = nil // it has searched for no drive, unlike a recovery that may have been interrupted
+	return out, r.finish(ctx, open, func(ctx context.Context, n *store.Store) error {
+		req.Check.Repair = req.Check.Repair || r.pending.JournalGap
+		return checkOffline(ctx, n, req.Check, r.emitCheck)
+	})
+}
+
+func (r *rebuild) acceptLoss(ctx context.Context, dryRun bool) (out RestoreResult, err error) {
+	if err := r.openBucketStore(ctx); err != nil {
+		return out, err
+	}
+	if out.Plan, err = r.planGap(ctx); err != nil || dryRun {
+		return out, err
+	}
+	if out.journalGap != nil {
+		return r.closeGap(ctx, &out.Plan)
+	}
+	r.pending.Current = true
+	return out, r.skipHarmlessGap(ctx)
+}
+
+// planGap reads the journal of a bucket store, and returns the plan for going on from its gap; zero if there is none. It writes
+// nothing but a cache.
+func (r *rebuild) planGap(ctx context.Context) (_ Plan, err error) {
+	cache, err := r.scratch("present")
+	if err != nil {
+		return Plan{}, err
+	}
+	b, err := readBucket(ctx, &r.Node, cache, r.Config.Engine.URL, nil)
+	if err != nil {
+		return Plan{}, err
+	}
+	defer func() { err = errors.Join(err, b.Close()) }()
+	loss := b.Loss()
+	if loss == nil {
+		return Plan{}, nil
+	}
+	s := &staged{Plan: Plan{Sources: []string{r.Config.Engine.URL}, Gap: loss.Err.Error(), journalGap: loss.Err}, engine: b}
+	if err := r.problem(s.Gap); err != nil {
+		return s.Plan, err
+	}
+	stamp, err := lastStamp(b)
+	if err != nil {
+		return s.Plan, err
+	}
+	s.As = stamp.Time().UTC()
+	if err := r.surveyGap(ctx, s, loss); err != nil { // further damage must not prevent the recovery
+		s.Warnings = append(s.Warnings, "the lists of files are incomplete: "+problem.OneLine(err))
+	}
+	s.Warnings = append(s.Warnings, "the changes within the gap cannot be named: if you revoked anybody's access at that time, do so again")
+	return s.Plan, ctx.Err()
+}
+
+// surveyGap fills the lists of a plan. s.engine is read-only.
+func (r *rebuild) surveyGap(ctx context.Context, s *staged, loss *bucket.Loss) (err error) {
+	if s.meta, err = meta.OpenReadOnly(ctx, s.engine, meta.Options{}); err != nil {
+		return err
+	}
+	if err := r.listLate(ctx, s, loss.Later); err != nil {
+		return err
+	}
+	if err := r.lookAround(ctx, s.meta); err != nil {
+		return err
+	}
+	if err := s.noteMissing(ctx, r.visible); err != nil {
+		return err
+	}
+	return r.surveyContent(ctx, s, r.visible.drives())
+}
+
+// closeGap executes the result of planGap, which the user has accepted, up to the commit.
+func (r *rebuild) closeGap(ctx context.Context, plan *Plan) (RestoreResult, error) {
+	t := &bucketTarget{r: r}
+	load := func(_ context.Context, s *staged) (err error) {
+		if s.end.Stamp, err = lastStamp(s.engine); err != nil {
+			return err
+		}
+		if t.engine.Loss() == nil || !s.end.Stamp.Time().Equal(plan.As) {
+			return errBucketChanged
+		}
+		s.Plan, s.later, s.undo = *plan, t.engine.Loss().Later, &undoRecord{AsOf: plan.As, InBucket: true}
+		s.pending = pendingRecord{JournalGap: true, Spares: r.pending.Spares}
 		return nil
 	}
-	r.journalGap = loss.Err
-	return r.problem(loss.Err.Error())
+	return r.replace(ctx, procedure{target: t, load: load, consent: consent{acceptLoss: true}, probed: true})
 }
 
-// checkJournal reads the journal of a bucket store, and notes a gap. It writes nothing but a temporary cache.
-func (r *rebuild) checkJournal(ctx context.Context) error {
-	objects, err := r.SharedPart(ctx, datadir.BucketMeta)
-	if err != nil {
+// skipHarmlessGap makes a checkpoint. A start refuses even a gap that has taken no batch, such as a lost fence.
+func (r *rebuild) skipHarmlessGap(ctx context.Context) (err error) {
+	t := &bucketTarget{r: r}
+	if _, err := t.open(ctx); err != nil {
 		return err
 	}
-	r.OnClose(objects.Close)
-	temp, err := os.MkdirTemp("", scratchPrefix)
-	if err != nil {
-		return err
+	defer func() { err = errors.Join(err, t.drop()) }()
+	if t.engine.Loss() != nil {
+		return errBucketChanged
 	}
-	r.OnClose(func() error { return os.RemoveAll(temp) })
-	scratch := readonly.Scratch{FS: readonly.Ephemeral(osfs.OS{}), Dir: filepath.Join(temp, "cache"), Log: r.Log}
-	e, err := scratch.Follow(ctx, followOnce(objects, r.Keys.StoreKey(), &r.Config))
-	if err != nil {
-		return err
-	}
-	return errors.Join(r.noteGap(e.Loss()), e.Close())
+	return t.engine.Checkpoint(ctx)
 }
 
-// followOnce returns options that open the last consistent state of a bucket store and never poll for a newer
-// one.
-func followOnce(objects object.Store, storeKey []byte, cfg *config.Config) bucket.Options {
-	const never = 365 * 24 * time.Hour
-	return bucket.Options{Objects: objects, Key: storeKey, DiskBytes: int64(cfg.Engine.Cache), PollMin: never, PollMax: never, AcceptLoss: true}
-}
-
-// closeGap takes a bucket store back to the state before a gap, and saves the later data. The engine stages these
-// changes itself: its next checkpoint commits them.
-func (r *rebuild) closeGap(ctx context.Context, open Opener, accepted consent) error {
-	var loss *bucket.Loss
-	n, closeStore, err := open(datadir.AcceptingLoss(ctx, func(e *bucket.Engine) error {
-		if loss = e.Loss(); loss == nil {
-			return nil
-		}
-		if err := accepted.check(&Plan{journalGap: loss.Err}); err != nil {
-			return err
-		}
-		return drives.ResetClaims(ctx, e)
-	}), r.Config, r.Log, nil)
+// restoreAfterJournalGap is restoreLate for the history that closeGap has replaced.
+func (r *rebuild) restoreAfterJournalGap(ctx context.Context, n *store.Store) (err error) {
+	former, err := r.readFormer(ctx, &n.Node, n.Meta)
+	if errors.Is(err, fsapi.NotExist) {
+		return r.problem("the files that were written after the gap have no names in lost+found: " + err.Error())
+	}
 	if err != nil {
 		return err
 	}
-	if loss != nil {
-		err = r.saveLaterData(ctx, n, loss)
+	defer func() { err = errors.Join(err, former.Close()) }()
+	if former.Loss() == nil {
+		return r.problem("the lost metadata is back: to get all later changes, stop the server and run 'strake meta restore --undo'")
 	}
-	if err == nil {
-		err = n.SharedEngine.Checkpoint(ctx)
-	}
-	return errors.Join(err, closeStore(ctx))
+	return r.restoreLate(ctx, n, former.Loss().Later)
 }
 
-// saveLaterData adopts the segments that were written after a gap, and recreates their files in lost+found.
-func (r *rebuild) saveLaterData(ctx context.Context, n *store.Store, loss *bucket.Loss) error {
-	if r.finder != nil { // a recovery has found the drives, perhaps at other places
-		if err := r.moveDrives(ctx, n); err != nil {
-			return err
-		}
-	}
-	if err := r.noteGap(loss); err != nil {
-		return err
-	}
-	if err := protectLateData(ctx, n.Meta, &n.Node); err != nil {
-		return err
-	}
-	if err := n.Meta.RecordRewind(ctx, meta.Rewind{}); err != nil {
-		return err
-	}
-	finished, err := r.reconcile(ctx, n)
+func lastStamp(e kv.Engine) (clock.Stamp, error) {
+	view, err := e.Snapshot()
 	if err != nil {
-		return err
+		return 0, err
 	}
-	if !finished {
-		return fsapi.Errorf(fsapi.IO, "the gap stays, because later segments could not be read: repeat the command, or move those named above off their drives")
-	}
-	return restoreLate(ctx, n, loss.Later, r.notify)
+	stamp := view.Stamp()
+	return stamp, view.Close()
 }

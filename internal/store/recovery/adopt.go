@@ -6,6 +6,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store"
 )
 
@@ -19,6 +20,12 @@ func (r *rebuild) adopt(ctx context.Context, n *store.Store) error {
 	if err != nil {
 		return err
 	}
+	if r.pending.JournalGap {
+		if !finished {
+			return fsapi.Errorf(fsapi.IO, "later segments could not be read, and are kept: check the drives, and repeat the command")
+		}
+		return r.restoreAfterJournalGap(ctx, n)
+	}
 	if !finished {
 		err := r.problem("some segments that are newer than the restored metadata could not be read, and are kept: " +
 			"check the drives, and the next start of the server tries again")
@@ -29,7 +36,7 @@ func (r *rebuild) adopt(ctx context.Context, n *store.Store) error {
 	if r.gap == nil {
 		return nil
 	}
-	return restoreLate(ctx, n, r.gap.Later(n.Drives.Guard.Claimed(), n.Keys.StoreKey()), r.notify)
+	return r.restoreLate(ctx, n, r.gap.Later(n.Drives.Guard.Claimed(), n.Keys.StoreKey()))
 }
 
 // reconcile does at once what upkeep would do after meta.Store.RecordRewind, and reports its progress and problems.

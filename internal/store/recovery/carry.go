@@ -3,17 +3,13 @@ package recovery
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"path"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/store/tokens"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -23,11 +19,8 @@ import (
 // clusterSettings begins the names of the settings that describe a cluster.
 const clusterSettings = "cluster"
 
-// carriedSettings are the prefixes of the settings that keep their present values.
+// carriedSettings are the prefixes of the settings that keep their present values, besides accessSettings.
 var carriedSettings = []string{
-	iam.RecordPrefix,            // users, groups, passwords, access keys and policies, devices, shared folders
-	tokens.Setting,              // bearer tokens
-	"rest.link/", "rest.shares", // links
 	"kit.", "keys.", // they describe the keyring, which does not go back
 	"tls.authority",
 	clusterSettings, // members, removed nodes, invitations, terms
@@ -41,7 +34,7 @@ var carriedSettings = []string{
 // isCarried reports whether a setting keeps its present value. Metadata groups go back with the volumes that they hold.
 func isCarried(setting string) bool {
 	hasPrefix := func(prefix string) bool { return strings.HasPrefix(setting, prefix) }
-	return slices.ContainsFunc(carriedSettings, hasPrefix) && !hasPrefix("cluster.group.")
+	return isAccess(setting) || slices.ContainsFunc(carriedSettings, hasPrefix) && !hasPrefix("cluster.group.")
 }
 
 // carrying says what carry copies.
@@ -76,6 +69,7 @@ func (r *rebuild) carry(ctx context.Context, s *staged, what carrying) error {
 	if err := c.Settings(ctx, what.selected, !what.since.IsZero()); err != nil {
 		return err
 	}
+	s.keptAccess = !r.present.truncated
 	if s.carried = what.locations; s.carried {
 		if err := c.Locations(ctx); err != nil {
 			return err
@@ -232,31 +226,4 @@ func holdsLiveData(ctx context.Context, m *meta.Store, id fsapi.DriveID) (holds 
 		return !holds
 	})
 	return holds, err
-}
-
-// compareFiles adds to the plan the files of r.present that s lacks. It first offers each to rescue, unless that is nil.
-func (r *rebuild) compareFiles(ctx context.Context, s *staged, rescue func(meta.Volume, *meta.RemainingFile) bool) error {
-	loss, err := meta.RetainedLostByRestore(ctx, r.present.engine, s.engine)
-	if s.RetainedLost, s.Retained = loss.Count, loss.Names; err != nil {
-		s.Note = uncomparedNote(err)
-	}
-	err = meta.Carry{From: r.present.view, To: s.meta}.ChangedFiles(ctx, func(v meta.Volume, f *meta.RemainingFile) error {
-		list := &s.Dropped
-		if rescue != nil && rescue(v, f) {
-			list = &s.Rescued
-		}
-		list.add(pathOf(f), v.Name)
-		return nil
-	})
-	if errors.Is(err, fsapi.Corrupt) { // damage is a usual reason for a restore, and must not prevent it
-		s.Warnings = append(s.Warnings, "the list of later files is incomplete: "+err.Error())
-		return nil
-	}
-	return err
-}
-
-func pathOf(f *meta.RemainingFile) string { return path.Join("/", path.Join(f.Dirs...), f.Name) }
-
-func uncomparedNote(why error) string {
-	return "files under retention may be missing: the newest metadata cannot be read to compare them: " + why.Error()
 }

@@ -17,11 +17,15 @@ const pendingSetting = "restore.pending"
 
 // pendingRecord is the part of a restore that needs the open store, as JSON. Each step can be repeated.
 type pendingRecord struct {
-	Drives  []foundDrive    `json:"drives,omitempty"`  // to record, unless the restored metadata has them
+	Drives  []foundDrive    `json:"drives,omitempty"`  // to record, or to take back
 	Gap     *checkpoint.Gap `json:"gap,omitempty"`     // whose later files go to lost+found
 	Emptied []fsapi.DriveID `json:"emptied,omitempty"` // missing drives to forget, since they held nothing
 	Spares  bool            `json:"spares,omitempty"`  // add drives if too few are left for new files
 	Undo    bool            `json:"undo,omitempty"`    // the restore is an undo
+	// JournalGap is like Gap for a store in a bucket. formerSetting leads to the later batches.
+	JournalGap bool `json:"journal_gap,omitempty"`
+	// Current means that the metadata has not gone back, so that there is nothing to adopt.
+	Current bool `json:"current,omitempty"`
 }
 
 // foundDrive is the place at which a restore has found a drive. The fields are those of meta.DriveRecord.
@@ -30,6 +34,10 @@ type foundDrive struct {
 	Kind  string        `json:"kind"`
 	Where string        `json:"where"`
 	Keys  []byte        `json:"keys,omitempty"`
+	// Taken is set if another store has taken it over. That store raises Generation when it starts. Named is as in probeResult.
+	Taken      bool   `json:"taken,omitempty"`
+	Named      bool   `json:"named,omitempty"`
+	Generation uint64 `json:"generation,string,omitempty"`
 }
 
 func (r *rebuild) foundDrives(storeKey []byte) (list []foundDrive) {
@@ -38,7 +46,9 @@ func (r *rebuild) foundDrives(storeKey []byte) (list []foundDrive) {
 	}
 	for _, s := range r.finder.found {
 		rec := s.placed(meta.DriveRecord{}, storeKey)
-		list = append(list, foundDrive{ID: s.drive.Info().ID, Kind: rec.Kind, Where: rec.Where, Keys: []byte(rec.Keys)})
+		list = append(list, foundDrive{
+			ID: s.drive.Info().ID, Kind: rec.Kind, Where: rec.Where, Keys: []byte(rec.Keys), Taken: s.taken, Named: s.named, Generation: s.generation,
+		})
 	}
 	return list
 }
@@ -50,7 +60,7 @@ func (r *rebuild) recordPending(ctx context.Context, s *staged) error {
 	}
 	s.pending.Gap = r.gap
 	s.pending.Drives = slices.DeleteFunc(r.foundDrives(r.Keys.StoreKey()), func(d foundDrive) bool {
-		return slices.ContainsFunc(recs, func(rec meta.DriveRecord) bool { return rec.ID == d.ID })
+		return !d.Taken && slices.ContainsFunc(recs, func(rec meta.DriveRecord) bool { return rec.ID == d.ID && rec.Where == d.Where })
 	})
 	r.pending = s.pending
 	return s.meta.PutSettingJSON(ctx, pendingSetting, &s.pending)
@@ -69,19 +79,47 @@ func (r *rebuild) finish(ctx context.Context, open Opener, check func(context.Co
 		return err
 	}
 	defer func() { err = errors.Join(err, closeStore(ctx)) }()
+	if err := r.inheritPending(ctx, n.Meta); err != nil {
+		return err
+	}
 	if err := r.complete(ctx, n); err != nil {
 		return err
 	}
 	if err := check(ctx, n); err != nil {
 		return err
 	}
-	return n.Meta.DeleteSetting(ctx, pendingSetting)
+	return r.endPending(ctx, n.Meta)
+}
+
+// inheritPending takes on what an interrupted restore has left to do in metadata that this one has not replaced.
+func (r *rebuild) inheritPending(ctx context.Context, m *meta.Store) error {
+	if !r.pending.Current {
+		return nil
+	}
+	left, found, err := readPending(ctx, m)
+	if err != nil || !found {
+		return err
+	}
+	if len(r.pending.Drives) > 0 {
+		left.Drives = r.pending.Drives
+	}
+	left.Spares = left.Spares || r.pending.Spares
+	r.pending, r.gap = left, left.Gap
+	return nil
+}
+
+// endPending records that the restore is complete, except for the drives that could not be reached to take them back.
+func (r *rebuild) endPending(ctx context.Context, m *meta.Store) error {
+	if len(r.unreached) > 0 {
+		return m.PutSettingJSON(ctx, pendingSetting, &pendingRecord{Drives: r.unreached, Current: true})
+	}
+	return m.DeleteSetting(ctx, pendingSetting)
 }
 
 // complete does what r.pending lists.
 func (r *rebuild) complete(ctx context.Context, n *store.Store) error {
 	adopt := r.adopt
-	if r.current {
+	if r.pending.Current {
 		adopt = r.moveDrives
 	}
 	if err := adopt(ctx, n); err != nil {
@@ -136,15 +174,20 @@ func finishInterrupted(ctx context.Context, n *store.Store) error {
 	if err := r.complete(ctx, n); err != nil {
 		return err
 	}
-	return n.Meta.DeleteSetting(ctx, pendingSetting)
+	return r.endPending(ctx, n.Meta)
 }
 
 // moveDrives records the present location of each drive, found by its identity.
 func (r *rebuild) moveDrives(ctx context.Context, n *store.Store) error {
-	if r.finder != nil { // a start takes no drive from another store, which may be running again
-		if err := r.finder.takeBack(ctx, n, r.problem); err != nil {
+	f := r.finder
+	if f == nil {
+		var err error
+		if f, err = r.findTakenAgain(ctx, n); err != nil {
 			return err
 		}
+	}
+	if err := f.takeBack(ctx, n, r.problem); err != nil {
+		return err
 	}
 	known, err := n.DriveManager.ConfigRecords(ctx)
 	if err != nil {
@@ -158,7 +201,7 @@ func (r *rebuild) moveDrives(ctx context.Context, n *store.Store) error {
 	}
 	for _, d := range r.foundDrives(n.Keys.StoreKey()) {
 		rec, ok := n.Drives.Record(d.ID)
-		if ok && rec.Where == d.Where {
+		if d.Taken || ok && rec.Where == d.Where {
 			continue
 		}
 		if !ok && removed[d.ID] {

@@ -85,15 +85,20 @@ func Fsck(ctx context.Context, open Opener, cfg config.Config, req api.Fsck, emi
 	if err != nil {
 		return err
 	}
+	err = checkOffline(ctx, n, req, emit)
+	return errors.Join(err, closeStore(ctx))
+}
+
+func checkOffline(ctx context.Context, n *store.Store, req api.Fsck, emit func(api.FsckEvent) error) error {
 	check, clean := checkerOf(n), false
 	check.MetaScrub, check.offline = n.MetaScrub, true
-	err = check.Fsck(ctx, req, func(e api.FsckEvent) error { clean = e.Clean; return emit(e) })
+	err := check.Fsck(ctx, req, func(e api.FsckEvent) error { clean = e.Clean; return emit(e) })
 	if err == nil && clean { // else the copies on the drives may be the better metadata
 		if err := n.Backups.CopyAfterTool(ctx, false); err != nil {
-			log.Error("the metadata was not copied to the drives: the next start of the server does that", "err", err)
+			n.Log.Error("the metadata was not copied to the drives: the next start of the server does that", "err", err)
 		}
 	}
-	return errors.Join(err, closeStore(ctx))
+	return err
 }
 
 // Fsck checks drives, metadata, segments, orphans and the journal, and repairs them if req says so. Findings

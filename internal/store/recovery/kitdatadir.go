@@ -92,7 +92,7 @@ func (r *kitRebuild) refuseStore(ctx context.Context) error {
 		return refuse(filepath.Base(left[0])+" but no Strake store", "give an empty directory with --data")
 	}
 	same := false
-	if keys, err := keyring.OpenWith(ctx, r.run.FS, r.run.Dir.Keyring(), r.kit.Key.KEK()); err == nil {
+	if keys, err := keyring.OpenWith(ctx, r.run.FS, r.run.Dir.Keyring(), r.kit.Key.KEK(), r.master.KEK()); err == nil {
 		same, _ = true, keys.Close() // it only wipes
 	}
 	if names, _ := osfs.Contents(r.run.FS, r.run.Dir.Meta()); len(names) == 0 { // what cannot be read is kept aside, too
@@ -144,12 +144,15 @@ func (r *kitRebuild) unused(ctx context.Context, same bool) (unused bool, err er
 	return unused, err
 }
 
-// clear marks the data directory as being recovered, and moves the leftovers aside. Until Finish, no server
+// clear marks the data directory as being recovered, and moves the leftovers aside. Until Finish or Resume, no server
 // starts on it, and a repeated recovery treats its contents as its own unfinished work.
-func (r *kitRebuild) clear() error {
+func (r *kitRebuild) clear() (err error) {
 	r.begun = true
 	if r.run.Config.Group == 0 {
-		if err := r.run.Dir.BeginRecovery(r.run.FS); err != nil {
+		if r.lock, err = r.run.Dir.LockRecovery(r.run.FS); err != nil {
+			return err
+		}
+		if err := r.run.Dir.MarkRecovery(r.run.FS, nil); err != nil {
 			return err
 		}
 	}

@@ -36,6 +36,8 @@ type KitRequest struct {
 	// ServerGone means that the user vouches that the old server is off. The recovery then skips the long wait
 	// for a server that is idle on a bucket.
 	ServerGone bool
+	// FirstOnly means that the caller restores no further groups, so that Resume does not either.
+	FirstOnly bool
 	// Confirm receives the risks of the recovery, as sentences, before anything is changed. An error aborts it.
 	Confirm func(risks []string) error
 	// Notify shows a progress message to the user.
@@ -57,7 +59,9 @@ type KitRecovery struct {
 	owner  *owner
 	master *keyring.Master // of the first group, once that was read
 
-	mount Mount // of the lost server
+	lock    io.Closer // of datadir.Layout.LockRecovery, or nil
+	gapPlan Plan      // for a store in a bucket; zero unless its journal has a gap
+	mount   Mount     // of the lost server
 
 	begun    bool // the data directory was changed
 	restored bool // the first group is in it
@@ -180,9 +184,9 @@ func (k *KitRecovery) Try(ctx context.Context) (asOf time.Time, err error) {
 	if err == nil && len(k.finder.missing(recs)) > 0 {
 		k.nameUnreadable(ctx, r)
 	}
-	if err == nil && r.journalGap != nil {
+	if err == nil && k.gapPlan.journalGap != nil {
 		err = fsapi.Errorf(fsapi.Corrupt,
-			"%v. In a recovery the %s. If the server still runs, 'strake fsck --online --repair' repairs this", r.journalGap, goesBack)
+			"%v. In a recovery the %s. If the server still runs, 'strake fsck --online --repair' repairs this", k.gapPlan.journalGap, goesBack)
 	} else if err == nil && r.gap != nil {
 		err = fsapi.Errorf(fsapi.Corrupt, "%v. %s. If the server still runs, 'strake job start scrub deep' repairs this", r.gap, gapAdvice(r.gap))
 	}
@@ -262,7 +266,16 @@ func (k *KitRecovery) unlockShared(ctx context.Context, r *rebuild) error {
 	if err := k.parseKeyring(ctx, r, data); err != nil || !r.Config.Engine.Bucket() {
 		return err
 	}
-	if err = r.checkJournal(ctx); err != nil && !errors.Is(err, fsapi.Corrupt) && ctx.Err() == nil { // the store may open all the same
+	r.checking = true
+	k.gapPlan, err = r.planGap(ctx)
+	r.checking = false
+	if k.gapPlan.journalGap != nil {
+		k.req.Notify("the bucket has all metadata as of " + k.gapPlan.As.Format(time.RFC3339))
+		for _, line := range k.gapPlan.Lines(true) {
+			k.req.Notify(line)
+		}
+	}
+	if err != nil && !errors.Is(err, fsapi.Corrupt) && ctx.Err() == nil { // the store may open all the same
 		k.req.Notify("the metadata in the bucket was not checked beforehand: " + problem.OneLine(err))
 		return nil
 	}
@@ -332,6 +345,17 @@ func (k *KitRecovery) Finish(ctx context.Context) (ready bool, err error) {
 		n := datadir.New(k.cfg, nil)
 		err = n.Dir.EndRecovery(n.FS)
 	}
-	usable := slices.DeleteFunc(k.Places(), func(where string) bool { return k.finder.absent[where] != nil })
-	return ready && err == nil, errors.Join(err, k.finder.close(), k.owner.chown(k.begun, usable))
+	return ready && err == nil, errors.Join(err, k.close(), k.owner.chown(k.begun, k.usablePlaces()))
+}
+
+func (k *KitRecovery) usablePlaces() []string {
+	return slices.DeleteFunc(k.Places(), func(where string) bool { return k.finder.absent[where] != nil })
+}
+
+func (k *KitRecovery) close() error {
+	err := k.finder.close()
+	if k.lock != nil {
+		err, k.lock = errors.Join(err, k.lock.Close()), nil
+	}
+	return err
 }

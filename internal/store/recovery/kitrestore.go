@@ -52,11 +52,6 @@ func (k *KitRecovery) Restore(ctx context.Context, open Opener, cfg config.Confi
 	if r.run.undoable && k.req.Undoable != nil {
 		k.req.Undoable(cfg.Group)
 	}
-	if r.run.journalGap != nil {
-		if err := r.run.closeGap(ctx, open, consent{irreversible: k.req.AcceptLoss}); err != nil {
-			return err
-		}
-	}
 	return r.run.finish(ctx, open, func(ctx context.Context, n *store.Store) error {
 		if err := r.report(ctx, n); err != nil {
 			return err
@@ -100,14 +95,9 @@ func (r *kitRebuild) install(ctx context.Context, from []string) error {
 	if err := r.takeDrives(ctx); err != nil {
 		return err
 	}
-	accepted := consent{gap: true, irreversible: r.req.AcceptLoss, ask: func(p *Plan) error { return r.confirm(r.risks(p)) }}
-	if _, err := r.run.replace(ctx, procedure{load: r.run.loadNewest, adjust: r.adjust, consent: accepted, install: r.installKeys, probed: true}); err != nil {
-		return err
-	}
-	if r.kit.Cluster || r.owner != nil || r.run.Config.Group != 0 { // further groups or the change of owner are still to come
-		return nil
-	}
-	return r.run.Dir.EndRecovery(r.run.FS) // a server can do the rest
+	accepted := consent{gap: true, acceptLoss: r.req.AcceptLoss, ask: func(p *Plan) error { return r.confirm(r.risks(p)) }}
+	_, err = r.run.replace(ctx, procedure{load: r.run.loadNewest, adjust: r.adjust, consent: accepted, install: r.installKeys, probed: true})
+	return err
 }
 
 // adjust implements procedure.adjust.
@@ -136,7 +126,10 @@ func (r *kitRebuild) installKeys(ctx context.Context) error {
 	if err := r.run.putKeyring(r.run.Keys.Bytes()); err != nil {
 		return err
 	}
-	return r.letServerOpen(ctx)
+	if err := r.letServerOpen(ctx); err != nil {
+		return err
+	}
+	return r.allowResume()
 }
 
 // takeDrives opens the drives for writing, once it is known that no server uses them.
@@ -273,17 +266,17 @@ func (r *kitRebuild) confirm(risks []string) error {
 }
 
 // installShared sets up the data directory as a cache of the bucket or of TiKV. The metadata there needs no
-// restore.
+// restore, unless its journal has a gap.
 func (r *kitRebuild) installShared(ctx context.Context) error {
 	if err := r.unlockShared(ctx, r.run); err != nil {
 		return err
 	}
 	takeOver := "This machine takes the store in " + r.run.Config.Engine.URL + " over. A server that still runs on it stops writing."
-	accepted := consent{irreversible: r.req.AcceptLoss, ask: func(*Plan) error { return r.confirm(append(r.missingKitDrives(), takeOver)) }}
-	if err := accepted.check(&Plan{journalGap: r.run.journalGap}); err != nil {
+	accepted := consent{acceptLoss: r.req.AcceptLoss, ask: func(*Plan) error { return r.confirm(append(r.missingKitDrives(), takeOver)) }}
+	if err := accepted.check(&r.gapPlan); err != nil {
 		return err
 	}
-	r.run.current, r.run.pending.Spares = true, true
+	r.run.pending.Current, r.run.pending.Spares = true, true
 	r.finder.found = slices.DeleteFunc(r.finder.found, func(s probeResult) bool { return drives.IsURL(s.where) }) // the engine fences those
 	if err := r.takeDrives(ctx); err != nil {
 		return err
@@ -312,7 +305,14 @@ func (r *kitRebuild) installShared(ctx context.Context) error {
 		return err
 	}
 	r.run.KeyFS = shared
-	return r.letServerOpen(ctx)
+	if err := r.letServerOpen(ctx); err != nil {
+		return err
+	}
+	if err := r.allowResume(); err != nil || r.gapPlan.journalGap == nil {
+		return err
+	}
+	_, err = r.run.closeGap(ctx, &r.gapPlan)
+	return err
 }
 
 // letServerOpen ensures that a server on this machine can unlock the keyring without the kit. If no configured

@@ -17,7 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/store"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
-	"github.com/strakefs/strake/internal/store/readonly"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // This file brings back what was written after a gap in the metadata log (D27). The batches after a gap cannot be applied:
@@ -37,7 +37,7 @@ func protectLateData(ctx context.Context, m *meta.Store, n *datadir.Node) error 
 	}
 	for _, key := range slices.SortedFunc(slices.Values(n.Keys.Volumes()), func(a, b keyring.Volume) int { return cmp.Compare(a.ID, b.ID) }) {
 		for ; next <= key.ID; next++ {
-			v := meta.Volume{Name: fmt.Sprint("recovered-", next), Encrypted: key.Cipher != fsapi.CipherNone}
+			v := meta.Volume{Name: recoveredName(next), Encrypted: key.Cipher != fsapi.CipherNone}
 			if next == 1 {
 				v.Name = n.Config.Volume.Name
 			} else if len(known) > 0 {
@@ -56,61 +56,90 @@ func protectLateData(ctx context.Context, m *meta.Store, n *datadir.Node) error 
 
 // restoreLate recreates the files that the batches after a gap have written, below lost+found/after-gap-BATCH.
 // later may have further gaps, each of which begins a new directory. The unknown segments must have been
-// adopted. notify receives the result, and the files that fail.
-func restoreLate(ctx context.Context, n *store.Store, later kv.Source, notify func(string)) (err error) {
-	earlier, err := n.Engine.Snapshot()
+// adopted. The user is told the result, and the files that fail.
+func (r *rebuild) restoreLate(ctx context.Context, n *store.Store, later kv.Source) error {
+	err := r.eachRun(ctx, n.Engine, later, func(first kv.Seq, remains kv.Engine, earlier kv.Reader) error {
+		l := &lateFiles{meta: n.Meta, dir: fmt.Sprint("after-gap-", first)}
+		err := remains.View(ctx, func(names kv.Reader) error {
+			return meta.RemainingFiles(ctx, names, earlier, func(f *meta.RemainingFile) error {
+				if err := remains.View(ctx, func(from kv.Reader) error { return l.restore(ctx, from, f) }); err != nil && ctx.Err() == nil {
+					r.notify(fmt.Sprintf("the later file %q (inode %d) cannot be restored: %v", pathOf(f), f.Ino, err))
+				}
+				return ctx.Err()
+			})
+		})
+		if l.whole+l.partial > 0 {
+			r.notify(fmt.Sprintf("files that were written after the gap are in lost+found/%s: %d whole, %d in part", l.dir, l.whole, l.partial))
+		}
+		return err
+	})
 	if err != nil {
 		return err
 	}
-	l := &lateFiles{meta: n.Meta, earlier: earlier, notify: notify}
-	scratch := readonly.Scratch{FS: readonly.Ephemeral(n.FS), Dir: n.Dir.Meta() + ".late", User: "the recovery", Log: n.Log}
-	defer func() { err = errors.Join(err, scratch.Close(), earlier.Close()) }()
-	var next kv.Seq
-	err = later(ctx, func(b kv.Batch) (err error) {
-		if b.Seq != next {
-			if err := l.restoreRun(ctx); err != nil {
-				return err
-			}
-			if l.remains, err = scratch.Empty(); err != nil {
-				return err
-			}
-			l.dir = fmt.Sprint("after-gap-", b.Seq)
-		}
-		next = b.Seq + 1
-		return replayInto(ctx, l.remains)(b)
-	})
-	return errors.Join(err, l.restoreRun(ctx), n.Meta.Sync(ctx))
+	return n.Meta.Sync(ctx)
 }
 
-// lateFiles restores the files of one gapless run of batches at a time.
-type lateFiles struct {
-	meta    *meta.Store
-	earlier kv.Reader // the state before the gap
-	notify  func(string)
-
-	remains        kv.Engine // a scratch engine with only the current run applied, or nil
-	dir            string    // in lost+found
-	whole, partial int
-}
-
-func (l *lateFiles) restoreRun(ctx context.Context) error {
-	e := l.remains
-	if e == nil {
-		return nil
+// listLate sets s.Later to the files that restoreLate would recreate.
+func (r *rebuild) listLate(ctx context.Context, s *staged, later kv.Source) error {
+	names, err := volumeNames(ctx, s.meta)
+	if err != nil {
+		return err
 	}
-	l.remains, l.whole, l.partial = nil, 0, 0
-	err := e.View(ctx, func(names kv.Reader) error {
-		return meta.RemainingFiles(ctx, names, l.earlier, func(f *meta.RemainingFile) error {
-			if err := e.View(ctx, func(r kv.Reader) error { return l.restore(ctx, r, f) }); err != nil && ctx.Err() == nil {
-				l.notify(fmt.Sprintf("the later file %q (inode %d) cannot be restored: %v", pathOf(f), f.Ino, err))
-			}
-			return ctx.Err()
+	return r.eachRun(ctx, s.engine, later, func(_ kv.Seq, remains kv.Engine, earlier kv.Reader) error {
+		return remains.View(ctx, func(from kv.Reader) error {
+			return meta.RemainingFiles(ctx, from, earlier, func(f *meta.RemainingFile) error {
+				s.Later.add(pathOf(f), cmp.Or(names[f.Volume], recoveredName(f.Volume)))
+				return nil
+			})
 		})
 	})
-	if l.whole+l.partial > 0 {
-		l.notify(fmt.Sprintf("files that were written after the gap are in lost+found/%s: %d whole, %d in part", l.dir, l.whole, l.partial))
+}
+
+// recoveredName names a volume whose own name is lost or taken.
+func recoveredName(id fsapi.VolumeID) string { return fmt.Sprint("recovered-", id) }
+
+// eachRun calls fn for each gapless run of batches in later. remains has only that run applied, and earlier is restored as it was
+// before the first call.
+func (r *rebuild) eachRun(ctx context.Context, restored kv.Engine, later kv.Source, fn func(first kv.Seq, remains kv.Engine, earlier kv.Reader) error) (err error) {
+	scratch, err := r.scratch("late")
+	if err != nil {
+		return err
 	}
-	return err
+	earlier, err := restored.Snapshot()
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, scratch.Close(), earlier.Close()) }()
+	var first, next kv.Seq
+	var remains kv.Engine
+	endRun := func() error {
+		run := remains
+		if remains = nil; run == nil {
+			return nil
+		}
+		return fn(first, run, earlier)
+	}
+	err = later(ctx, func(b kv.Batch) (err error) {
+		if b.Seq != next {
+			if err := endRun(); err != nil {
+				return err
+			}
+			if remains, err = scratch.Empty(); err != nil {
+				return err
+			}
+			first = b.Seq
+		}
+		next = b.Seq + 1
+		return replayInto(ctx, remains)(b)
+	})
+	return errors.Join(err, endRun()) // also the batches before an error
+}
+
+// lateFiles creates copies of files in one directory of lost+found.
+type lateFiles struct {
+	meta           *meta.Store
+	dir            string
+	whole, partial int
 }
 
 // eachReadable calls fn for each extent of f whose data has survived. It passes a journal frame only if the
@@ -141,7 +170,7 @@ func (l *lateFiles) restore(ctx context.Context, r kv.Reader, f *meta.RemainingF
 	change := func(fn func(*meta.Tx, *meta.Inode) error) error {
 		var made fsapi.Ino
 		_, err := l.meta.Update(ctx, f.Volume, kv.UpdateOptions{}, func(tx *meta.Tx) error {
-			in, err := l.open(tx, f, ino)
+			in, err := l.open(tx, r, f, ino)
 			if err != nil {
 				return err
 			}
@@ -212,7 +241,7 @@ func isCopyOf(in *meta.Inode, f *meta.RemainingFile) bool {
 }
 
 // open returns the inode ino, or, if that is 0, creates the copy of f with the directories above it.
-func (l *lateFiles) open(tx *meta.Tx, f *meta.RemainingFile, ino fsapi.Ino) (*meta.Inode, error) {
+func (l *lateFiles) open(tx *meta.Tx, r kv.Reader, f *meta.RemainingFile, ino fsapi.Ino) (*meta.Inode, error) {
 	if ino != 0 {
 		return tx.Inode(ino)
 	}
@@ -230,7 +259,16 @@ func (l *lateFiles) open(tx *meta.Tx, f *meta.RemainingFile, ino fsapi.Ino) (*me
 		return nil, err
 	}
 	in.Size = f.Size
-	return in, tx.SetInode(in)
+	if err := tx.SetInode(in); err != nil {
+		return nil, err
+	}
+	return in, f.Xattrs(r, func(name string, value []byte) error {
+		// These belong to records that the copy lacks: its storage policy, retention and former paths.
+		if name == vfs.PolicyXattr || name == vfs.RetentionXattr || strings.HasPrefix(name, vfs.PathXattrPrefix) {
+			return nil
+		}
+		return tx.CopyXattr(in, name, value)
+	})
 }
 
 // dropPieces removes the nameless files that the adoption made of an inode's content, if they hold only the given chunks.

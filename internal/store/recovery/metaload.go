@@ -2,6 +2,7 @@ package recovery
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -17,31 +18,30 @@ import (
 
 // MetaLoad loads a dump into a data directory or shared engine. It returns fsapi.Exist if that has metadata.
 // An encrypted dump includes the keyring; for a plain one the keyring must be in the data directory. ask is as
-// RebuildRequest.Ask. undoable reports that the drives had newer metadata, to which RestoreRequest.Undo returns.
-func MetaLoad(ctx context.Context, cfg config.Config, in io.Reader, ask func() ([]byte, error)) (undoable bool, err error) {
+// RebuildRequest.Ask. If newer metadata is found, the load is a rollback, and the result says what it has cost.
+func MetaLoad(ctx context.Context, cfg config.Config, in io.Reader, ask func() ([]byte, error)) (RestoreResult, error) {
 	r, err := newRebuild(datadir.Machine{}, cfg, ask, func(api.FsckEvent) error { return nil })
 	if err != nil {
-		return false, err
+		return RestoreResult{}, err
 	}
-	err = r.load(ctx, in)
-	return r.undoable, err
+	return r.load(ctx, in)
 }
 
 // load implements MetaLoad.
-func (r *rebuild) load(ctx context.Context, in io.Reader) (err error) {
+func (r *rebuild) load(ctx context.Context, in io.Reader) (out RestoreResult, err error) {
 	defer func() { err = errors.Join(err, r.CloseLayers()) }()
 	buf := bufio.NewReaderSize(in, 1<<16)
 	head, err := buf.Peek(len(sealed.Magic))
 	if err != nil && !errors.Is(err, io.EOF) {
-		return fsapi.Wrap(fsapi.KindOf(err), err, "read the dump")
+		return out, fsapi.Wrap(fsapi.KindOf(err), err, "read the dump")
 	}
 	lock, err := r.Dir.Take(r.FS)
 	if err != nil {
-		return err
+		return out, err
 	}
 	r.OnClose(lock.Close)
 	if err := r.refuseMeta(); err != nil {
-		return err
+		return out, err
 	}
 	lines := io.Reader(buf)
 	if string(head) == sealed.Magic {
@@ -50,47 +50,84 @@ func (r *rebuild) load(ctx context.Context, in io.Reader) (err error) {
 		err = r.requireKeyring(ctx)
 	}
 	if err != nil {
-		return err
+		return out, err
 	}
-	_, err = r.replace(ctx, procedure{
-		load:   func(ctx context.Context, s *staged) error { return meta.Load(ctx, s.engine, lines) },
-		adjust: r.adjustLoaded,
+	return r.replace(ctx, procedure{
+		load:    func(ctx context.Context, s *staged) error { return meta.Load(ctx, s.engine, lines) },
+		adjust:  r.adjustLoaded,
+		consent: consent{retained: true},
 		install: func(ctx context.Context) error {
-			if !r.undoable { // nothing was taken from the drives
+			if !r.undoable && r.origin.keyring == nil { // nothing was taken from the drives
 				return nil
 			}
 			return r.saveKeyring(ctx)
 		},
 	})
-	return err
 }
 
-// adjustLoaded implements procedure.adjust for a dump. If the drives have later metadata, loading it is a rollback.
+// adjustLoaded implements procedure.adjust for a dump. If the drives or its origin have later metadata, loading it is a rollback.
 func (r *rebuild) adjustLoaded(ctx context.Context, s *staged) error {
-	r.PasswordPrompt = nil // a plain dump loads without the password
-	if r.Config.Engine.Shared() || r.Keys == nil && r.openKeyring(ctx) != nil {
+	if r.Config.Engine.TiKV() {
 		return nil
 	}
-	r.finder = newFinder(r.FS)
-	r.finder.setStore(datadir.StoreID(r.Keys.StoreKey()))
-	if r.lookAround(ctx, s.meta) != nil || r.openPresent(ctx, 0) != nil || r.present == nil { // the usual reason for a load
-		return ctx.Err()
+	newer, err := r.findNewerThanDump(ctx, s)
+	if ctx.Err() != nil || errors.Is(err, fsapi.NoSpace) {
+		return cmp.Or(ctx.Err(), err)
 	}
-	// A dump has no date. It is older if it lacks a generation of a drive, and the other metadata lacks none.
-	ledger, err := rollback.OpenLedger(ctx, s.meta)
-	if err != nil {
-		return err
+	if err != nil { // the usual reason for a load
+		s.noteUncompared(err)
+		return nil
 	}
-	if current, err := (&state{ledger: ledger}).succeeds(ctx, r.present.meta); err != nil || current {
-		return err
+	if !newer && r.origin.url != "" {
+		return r.abandon(ctx, s, nil)
 	}
-	if newer, err := r.present.succeeds(ctx, s.meta); err != nil || !newer {
-		return err
+	if !newer {
+		return nil
 	}
 	if err := r.carry(ctx, s, carrying{selected: isCarried, locations: true}); err != nil {
 		return err
 	}
+	if err := s.compare(ctx, r.present, nil); err != nil {
+		return err
+	}
+	dropped := s.Dropped.Count + s.DroppedSnapshots.Count + s.DroppedVolumes.Count
+	if onlyMoves := r.origin.keyring != nil && dropped == 0; onlyMoves {
+		return nil
+	}
 	return r.abandon(ctx, s, r.visible.drives())
+}
+
+// findNewerThanDump reports whether it has set r.present to a later state than s.
+func (r *rebuild) findNewerThanDump(ctx context.Context, s *staged) (bool, error) {
+	r.PasswordPrompt = nil // a plain dump loads without the password
+	if r.Keys == nil {
+		if err := r.openKeyring(ctx); err != nil {
+			return false, err
+		}
+	}
+	r.finder = newFinder(r.FS)
+	r.finder.setStore(datadir.StoreID(r.Keys.StoreKey()))
+	if err := r.lookAround(ctx, s.meta); err != nil {
+		return false, err
+	}
+	if err := r.openPresent(ctx, 0); err != nil {
+		return false, err
+	}
+	if err := r.openOrigin(ctx, s); err != nil || r.present == nil {
+		return false, err
+	}
+	if r.origin.keyring != nil {
+		return true, nil
+	}
+	// A dump has no date. It is older if it lacks a generation of a drive, and the other metadata lacks none.
+	ledger, err := rollback.OpenLedger(ctx, s.meta)
+	if err != nil {
+		return false, err
+	}
+	if current, err := (&state{ledger: ledger}).succeeds(ctx, r.present.meta); err != nil || current {
+		return false, err
+	}
+	return r.present.succeeds(ctx, s.meta)
 }
 
 // unseal decrypts a dump. If the data directory has no keyring, or is only a cache, it first gets the keyring

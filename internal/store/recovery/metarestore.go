@@ -34,7 +34,7 @@ type RestoreRequest struct {
 	DryRun bool
 	// LoseRetained allows a restore that drops files under retention, or weakens their protection.
 	LoseRetained bool
-	// AcceptLoss allows an undo for which some content is no longer kept.
+	// AcceptLoss allows an undo for which some content is no longer kept, or whose journal in a bucket has a further gap.
 	AcceptLoss bool
 	// Ask prompts for the password if one is needed and none is configured; nil: there is no terminal.
 	Ask     func() ([]byte, error)
@@ -80,13 +80,8 @@ func MetaRestore(ctx context.Context, open Opener, cfg config.Config, req Restor
 
 // restoreAt restores beside the present metadata, and then swaps the two.
 func (r *rebuild) restoreAt(ctx context.Context, req RestoreRequest) (out RestoreResult, err error) {
-	if err := r.prepare(ctx, func() error { return r.openSources(ctx, req) }); err != nil {
+	if err := r.prepareChosen(ctx, req); err != nil {
 		return out, err
-	}
-	if r.vacant {
-		if err := r.useScratchDir(); err != nil {
-			return out, err
-		}
 	}
 	if !req.DryRun {
 		if err := r.takeDrives(ctx); err != nil {
@@ -111,21 +106,41 @@ func (r *rebuild) restoreAt(ctx context.Context, req RestoreRequest) (out Restor
 		}
 		return r.adjustChosen(ctx, s, req)
 	}
-	accepted := consent{gap: true, retained: req.LoseRetained, expired: req.AcceptLoss}
+	accepted := consent{gap: true, retained: req.LoseRetained, expired: req.AcceptLoss, acceptLoss: req.AcceptLoss}
 	return r.replace(ctx, procedure{load: load, adjust: adjust, consent: accepted, install: r.saveKeyring, dryRun: req.DryRun})
+}
+
+// prepareChosen is prepare for MetaRestore.
+func (r *rebuild) prepareChosen(ctx context.Context, req RestoreRequest) error {
+	if req.Undo && r.Config.Engine.Bucket() {
+		if err := r.openBucketStore(ctx); err != nil {
+			return err
+		}
+		return r.openSources(ctx, req)
+	}
+	if err := r.prepare(ctx, func() error { return r.openSources(ctx, req) }); err != nil || !r.vacant {
+		return err
+	}
+	return r.useScratchDir()
 }
 
 // loadAt implements procedure.load with the state at a moment, or with the newest if at is zero.
 func (r *rebuild) loadAt(ctx context.Context, s *staged, at time.Time) error {
 	read := checkpoint.Restore
-	if s.rollback = !at.IsZero(); s.rollback {
+	if s.at, s.rollback = at, !at.IsZero(); s.rollback {
 		read = func(ctx context.Context, from []drive.Drive, key []byte, apply func(kv.Batch) error) (checkpoint.Restored, error) {
 			return checkpoint.RestoreAt(ctx, from, key, at, apply)
 		}
 	}
-	if err := r.loadLog(ctx, s, slices.Concat(r.backups, r.finder.drives()), read); err != nil {
+	all := slices.Concat(r.backups, r.finder.drives())
+	from := all
+	if len(r.backups) > 0 && !r.named { // a voter's drives must not make up for a damaged backup, which the run may be a test of
+		from = r.backups
+	}
+	if err := r.loadLog(ctx, s, from, read); err != nil {
 		return err
 	}
+	s.from = all
 	if err := refuseMisdated(&s.end, at, r.Clock.Now()); err != nil {
 		return err
 	}
@@ -144,12 +159,16 @@ func (r *rebuild) compareWithPresent(ctx context.Context, s *staged) error {
 	if ctx.Err() != nil || errors.Is(err, fsapi.NoSpace) {
 		return cmp.Or(ctx.Err(), err)
 	}
-	if err != nil && s.rollback { // damage is a usual reason for a restore, and must not prevent it
-		s.Note = uncomparedNote(err)
-		s.Warnings = append(s.Warnings, "users, tokens and keys may go back too: if you revoked anybody's access after that time, do so again")
+	if err != nil && (s.rollback || len(r.backups) > 0) { // damage is a usual reason for a restore, and must not prevent it
+		s.noteUncompared(err)
+	}
+	if len(r.backups) > 0 {
+		if err := r.openOrigin(ctx, s); err != nil {
+			return err
+		}
 	}
 	if r.present == nil {
-		if err == nil && s.end.Whole() { // no later state is known
+		if err == nil && s.end.Whole() && r.origin.url == "" { // no later state is known
 			return nil
 		}
 		return r.abandon(ctx, s, r.visible.drives())
@@ -164,14 +183,32 @@ func (r *rebuild) compareWithPresent(ctx context.Context, s *staged) error {
 			return err
 		}
 	}
-	if err := r.compareFiles(ctx, s, nil); err != nil {
+	if err := s.compare(ctx, r.present, nil); err != nil {
 		return err
 	}
-	return r.abandon(ctx, s, r.visible.drives())
+	if err := r.abandon(ctx, s, r.visible.drives()); err != nil {
+		return err
+	}
+	return r.abandonImage(ctx, s)
+}
+
+// abandonImage lets an undo lead to an old image in the data directory that has files of its own. No other command can, whereas
+// --at reaches the history on the drives.
+func (r *rebuild) abandonImage(ctx context.Context, s *staged) error {
+	if diverged, err := r.imageHasDiverged(ctx); err != nil || !diverged {
+		return err
+	}
+	s.undo = &undoRecord{AsOf: s.As, Kept: filepath.Base(r.replacedMeta())}
+	s.Warnings = append(s.Warnings, "the data directory and the drives have different histories. An undo leads to that of the data directory; "+
+		"for the other, use --at "+r.present.stamp.Time().UTC().Format(time.RFC3339Nano))
+	return s.compare(ctx, r.image, nil)
 }
 
 // adjustChosen ends procedure.adjust for MetaRestore.
 func (r *rebuild) adjustChosen(ctx context.Context, s *staged, req RestoreRequest) error {
+	if req.DryRun {
+		r.noteRefusal(ctx, &s.Plan)
+	}
 	if req.Vet != nil && r.Config.Group == 0 {
 		if err := req.Vet(ctx, s.meta, r.Keys.StoreKey()); err != nil {
 			return err
@@ -237,12 +274,20 @@ func refuseMisdated(res *checkpoint.Restored, at, now time.Time) error {
 // openSources opens the backups and drives that are named, or the drives that the
 // present metadata knows, or the configured ones.
 func (r *rebuild) openSources(ctx context.Context, req RestoreRequest) error {
-	if r.voter = req.Voter; r.voter != nil {
-		if err := r.exportVoter(ctx); err != nil {
-			return err
-		}
+	if err := r.openBackups(ctx, req.From); err != nil {
+		return err
 	}
-	for _, where := range req.From {
+	err := r.openDrives(ctx, req)
+	if triesBackup := req.DryRun && len(req.From) > 0 && len(req.Drives) == 0; err != nil && triesBackup && ctx.Err() == nil {
+		r.notify("only the backup is tried, since the restore itself would fail on this voter: " + err.Error())
+		r.voter = nil
+		return nil
+	}
+	return err
+}
+
+func (r *rebuild) openBackups(ctx context.Context, places []string) error {
+	for _, where := range places {
 		d, err := backup.OpenPlace(ctx, &r.Node, where, nil)
 		if err != nil {
 			return err
@@ -250,11 +295,20 @@ func (r *rebuild) openSources(ctx context.Context, req RestoreRequest) error {
 		r.backups = append(r.backups, d)
 		r.OnClose(d.Close)
 	}
+	return nil
+}
+
+func (r *rebuild) openDrives(ctx context.Context, req RestoreRequest) error {
+	if r.voter = req.Voter; r.voter != nil {
+		if err := r.exportVoter(ctx); err != nil {
+			return err
+		}
+	}
 	switch {
 	case len(req.Drives) > 0:
 		return r.findDrives(ctx, req.Drives)
 	case r.voter != nil: // its drives must be found, since they become local ones
-	case len(req.From) > 0:
+	case len(req.From) > 0, r.inBucket:
 		return nil
 	case r.Config.Engine.Shared():
 		return fsapi.Errorf(fsapi.Invalid, "a store in a bucket or in TiKV has no older metadata on its drives: name a backup with --from")

@@ -3,6 +3,7 @@ package recovery
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -23,6 +24,11 @@ type Plan struct {
 
 	// Dropped are the files that were created or changed later. An undo brings them back.
 	Dropped FileList `json:"dropped,omitzero"`
+	// DroppedVolumes and DroppedSnapshots were created later. An undo brings them back.
+	DroppedVolumes   FileList `json:"dropped_volumes,omitzero"`
+	DroppedSnapshots FileList `json:"dropped_snapshots,omitzero"`
+	// Later are the files that were written after the gap of a store in a bucket, and go to lost+found.
+	Later FileList `json:"later,omitzero"`
 	// Rescued are the files that an undo copies to RescuedTo, a directory in each one's volume.
 	Rescued   FileList `json:"rescued,omitzero"`
 	RescuedTo string   `json:"rescued_to,omitempty"`
@@ -38,24 +44,29 @@ type Plan struct {
 	Note         string   `json:"note,omitempty"` // why these could not be counted
 	// Warnings are further consequences, as sentences.
 	Warnings []string `json:"warnings,omitempty"`
+	// Refusal says, in a dry run, why the restore would fail although its sources are sound.
+	Refusal string `json:"refusal,omitempty"`
 
 	gap        *checkpoint.Gap // in the metadata on the drives
 	expired    bool            // an undo whose data is no longer kept in quarantine
+	holdEnded  bool            // on all drives, and not only on those that were removed
 	removed    []string        // places of the drives that may have taken such data with them
 	journalGap error           // in the journal of a store in a bucket
 }
 
-// FileList counts files, and names the first 1000.
+// FileList counts files, snapshots or volumes, and names the first 1000.
 type FileList struct {
 	Count int64    `json:"count"`
-	Names []string `json:"names"` // each a quoted path with its volume
+	Names []string `json:"names"` // each a quoted path or name; with its volume, if it is in one
 }
 
 const maxListedFiles = 1000
 
-func (l *FileList) add(path, volume string) {
+func (l *FileList) add(path, volume string) { l.addName(fmt.Sprintf("%q (volume %s)", path, volume)) }
+
+func (l *FileList) addName(name string) {
 	if l.Count++; len(l.Names) < maxListedFiles {
-		l.Names = append(l.Names, fmt.Sprintf("%q (volume %s)", path, volume))
+		l.Names = append(l.Names, name)
 	}
 }
 
@@ -76,6 +87,37 @@ func (l FileList) firstLines(heading string, limit int) []string {
 	return lines
 }
 
+// Lines describes what a restore has cost, or with dryRun what it would cost.
+func (p *Plan) Lines(dryRun bool) (lines []string) {
+	were, needs := "were", ""
+	if dryRun {
+		were, needs = "would be", "; the restore needs --lose-retained"
+		for _, source := range p.Sources {
+			lines = append(lines, "  from "+source)
+		}
+		for _, name := range p.Missing {
+			lines = append(lines, "drive "+name+" cannot be read from here")
+		}
+	}
+	retained := FileList{Count: p.RetainedLost, Names: p.Retained}
+	lines = slices.Concat(lines,
+		p.DroppedVolumes.Lines("these volumes "+were+" removed:"),
+		p.DroppedSnapshots.Lines("these snapshots "+were+" removed:"),
+		p.Dropped.Lines("these files "+were+" removed, or replaced by their state at that time:"),
+		p.Later.Lines("these files were written after the gap, and what is known of them goes to /lost+found:"),
+		p.Rescued.Lines("these files were written after the last restore, and "+were+" copied to "+p.RescuedTo+":"),
+		p.ContentLines(0),
+		retained.Lines("these files under retention, or their protection, "+were+" lost"+needs+":"),
+		p.Warnings)
+	if p.Note != "" {
+		lines = append(lines, p.Note)
+	}
+	if p.Refusal != "" {
+		lines = append(lines, "the metadata can be read, but the restore itself would be refused: "+p.Refusal)
+	}
+	return lines
+}
+
 // ContentLines describes Gone and Unchecked, with at most limit names of each; 0 gives all.
 func (p *Plan) ContentLines(limit int) []string {
 	limit = cmp.Or(limit, maxListedFiles)
@@ -85,10 +127,10 @@ func (p *Plan) ContentLines(limit int) []string {
 
 // consent lists the losses that a command accepts, by its flags or by its released behaviour.
 type consent struct {
-	gap          bool // the metadata on the drives ends at a gap
-	irreversible bool // no checkpoint is left, or a store in a bucket goes back to before a gap
-	retained     bool // files under retention, or their protection, are lost
-	expired      bool // an undo brings back files whose content has left the quarantine
+	gap        bool // the metadata on the drives ends at a gap
+	acceptLoss bool // no checkpoint is left, or a store in a bucket goes back to before a gap
+	retained   bool // files under retention, or their protection, are lost
+	expired    bool // an undo brings back files whose content has left the quarantine
 	// ask lets the user confirm a plan that the fields above allow. It may be nil.
 	ask func(*Plan) error
 }
@@ -96,9 +138,9 @@ type consent struct {
 // check decides whether a plan may be executed. Every restore asks it, before it changes anything.
 func (c consent) check(p *Plan) error {
 	switch {
-	case p.journalGap != nil && !c.irreversible:
+	case p.journalGap != nil && !c.acceptLoss:
 		return fsapi.Errorf(fsapi.Corrupt, "nothing was changed. Put the missing objects back, or add --accept-loss: the %s", goesBack)
-	case noCheckpoint(p.gap) && !c.irreversible, p.gap != nil && !c.gap:
+	case noCheckpoint(p.gap) && !c.acceptLoss, p.gap != nil && !c.gap:
 		return fsapi.Errorf(fsapi.Corrupt, "%v, and nothing was changed. %s: for that, repeat the command with --accept-loss", p.gap, gapAdvice(p.gap))
 	case p.RetainedLost > 0 && !c.retained:
 		loss := meta.RetainedLoss{Count: p.RetainedLost, Names: p.Retained}
@@ -114,6 +156,10 @@ func (c consent) check(p *Plan) error {
 		}
 		return fsapi.Errorf(fsapi.NotExist, "the quarantine has ended, and no drive has the content of these files any more:%s\n"+
 			"Nothing was changed. To undo the restore without them, add --accept-loss", inert.Lines(files))
+	case p.holdEnded && p.Unchecked.Count > 0 && !c.expired:
+		files := strings.Join(p.Unchecked.firstLines("", drives.MaxFilesInMessage), "\n")
+		return fsapi.Errorf(fsapi.NotExist, "the content of these files may have left the quarantine, and their drives cannot be read from here:%s\n"+
+			"Nothing was changed. To undo the restore all the same, add --accept-loss", inert.Lines(files))
 	case c.ask != nil:
 		return c.ask(p)
 	}

@@ -21,13 +21,15 @@ import (
 
 // state is a state of the metadata that a restore only reads. All its records are readable.
 type state struct {
-	engine kv.Engine
-	meta   *meta.Store
-	ledger *rollback.Ledger
-	view   kv.Snapshot
-	stamp  clock.Stamp // of its last change
-	local  bool        // it is in the data directory, and not a copy from the drives
-	opened []io.Closer
+	engine    kv.Engine
+	meta      *meta.Store
+	ledger    *rollback.Ledger
+	view      kv.Snapshot
+	stamp     clock.Stamp // of its last change
+	local     bool        // it is the store's own, in the data directory or its bucket, and not a copy
+	truncated bool        // it ends at a gap
+	backup    bool        // it was read from the backups
+	opened    []io.Closer
 }
 
 func (s *state) close() error { return closeInReverse(&s.opened) }
@@ -88,7 +90,7 @@ func (r *rebuild) openNewestCopy(ctx context.Context, from []drive.Drive) (*stat
 	}
 	s, err := readState(ctx, e, scratch)
 	if err == nil {
-		s.stamp = end.Stamp
+		s.stamp, s.truncated = end.Stamp, end.Gap != nil
 	}
 	return s, err
 }
@@ -98,6 +100,13 @@ func (r *rebuild) openNewestCopy(ctx context.Context, from []drive.Drive) (*stat
 // without an error.
 func (r *rebuild) openPresent(ctx context.Context, after clock.Stamp) error {
 	r.OnClose(r.closePresent)
+	if r.inBucket {
+		own, err := r.openBucket(ctx, "present", r.Config.Engine.URL)
+		if err == nil {
+			r.present, own.local = own, true
+		}
+		return err
+	}
 	local, localErr := r.openDirectory(ctx, r.presentDir())
 	copies := r.visible.drives()
 	if r.present = local; localErr == nil {
@@ -117,9 +126,9 @@ func (r *rebuild) openPresent(ctx context.Context, after clock.Stamp) error {
 			after = max(after, local.stamp)
 		}
 	}
-	end := r.newestHead(ctx, copies).Stamp
+	end, inBackups := r.newestHead(ctx, copies).Stamp, false
 	if backedUp := r.newestHead(ctx, r.backups).Stamp; backedUp > end { // a backup may count its own epochs, so the two do not mix
-		copies, end = r.backups, backedUp
+		copies, end, inBackups = r.backups, backedUp, true
 	}
 	if end <= after {
 		if errors.Is(localErr, fsapi.NotExist) {
@@ -134,16 +143,34 @@ func (r *rebuild) openPresent(ctx context.Context, after clock.Stamp) error {
 	if newest.stamp <= after { // its later part is damaged
 		return newest.close()
 	}
-	err = r.closePresent()
-	r.present = newest
+	if localErr == nil && local.stamp > newest.stamp {
+		r.image = local
+	} else {
+		err = r.closePresent()
+	}
+	r.present, newest.backup = newest, inBackups
 	return err
 }
 
-func (r *rebuild) closePresent() error {
-	if r.present == nil {
-		return nil
+func (r *rebuild) closePresent() (err error) {
+	for _, s := range []*state{r.present, r.image} {
+		if s != nil {
+			err = errors.Join(err, s.close())
+		}
 	}
-	return r.present.close()
+	return err
+}
+
+// imageHasDiverged reports whether r.image has files that were changed after r.present ends.
+func (r *rebuild) imageHasDiverged(ctx context.Context) (diverged bool, err error) {
+	if r.image == nil {
+		return false, nil
+	}
+	err = meta.Carry{From: r.image.view, To: r.present.meta}.ChangedFiles(ctx, func(_ meta.Volume, f *meta.RemainingFile) error {
+		diverged = diverged || f.Ctime.After(r.present.stamp.Time())
+		return nil
+	})
+	return diverged, err
 }
 
 // newestHead returns the last batch of the highest epoch on drives; zero if none can be read.

@@ -83,21 +83,24 @@ type rebuild struct {
 	named    bool     // the user gave those locations, so a missing drive is an error instead
 	chosen   bool     // the user asked for this state, whatever the reachable drives have
 	vacant   bool     // a dry run has found nothing to lock in the data directory
+	checking bool     // nothing may be written to the data directory, which may not be locked
+	inBucket bool     // the metadata that is replaced is in the configured bucket
 	searched bool     // drives were found by a search, and not named by the user or the configuration
 
-	keyCopy    []byte          // the wrapped keyring that Keys was parsed from; nil if Keys is the data directory's
-	verified   int             // how many drives verifyMetadata has read without meeting damage
-	gap        *checkpoint.Gap // at which the metadata ends; nil: none
-	journalGap error           // the same for a store in a bucket
+	keyCopy  []byte          // the wrapped keyring that Keys was parsed from; nil if Keys is the data directory's
+	verified int             // how many drives verifyMetadata has read without meeting damage
+	gap      *checkpoint.Gap // at which the metadata ends; nil: none
 
-	voter    Voter       // nil: the data directory is not a voter's
-	voterEnd clock.Stamp // of the last batch in its log
-	visible  *finder     // has the drives of finder, and those that are only read; see lookAround
-	present  *state      // the metadata that is replaced; nil: unknown
-	replaced string      // see replacedMeta
-	undoable bool        // the staged metadata has a new undoRecord
-	pending  pendingRecord
-	current  bool // the metadata has not gone back, so there is nothing to adopt
+	voter     Voter       // nil: the data directory is not a voter's
+	voterEnd  clock.Stamp // of the last batch in its log
+	visible   *finder     // has the drives of finder, and those that are only read; see lookAround
+	present   *state      // the metadata that is replaced; nil: unknown
+	image     *state      // the metadata in the data directory, if that is an old image which was used after present
+	origin    origin
+	replaced  string // see replacedMeta
+	undoable  bool   // the staged metadata has a new undoRecord
+	pending   pendingRecord
+	unreached []foundDrive // those of pending that the next start must take back
 }
 
 // unattendedRebuild returns the run of a starting server, which reports to the log. It shares n's keyring.
@@ -150,7 +153,7 @@ func (r *rebuild) restore(ctx context.Context, req RebuildRequest) error {
 	if err != nil {
 		return err
 	}
-	accepted := consent{gap: req.AcceptLoss, irreversible: req.AcceptLoss}
+	accepted := consent{gap: req.AcceptLoss, acceptLoss: req.AcceptLoss}
 	if err := accepted.check(&Plan{gap: r.gap}); err != nil { // do not load what would be refused
 		return err
 	}
@@ -516,6 +519,9 @@ func (r *rebuild) openKeyring(ctx context.Context) (err error) {
 // saveKeyring gives the data directory the keys of the sources; its own may be older or newer. A newer keyring that
 // does not open is a problem, and the restore goes on without it.
 func (r *rebuild) saveKeyring(ctx context.Context) error {
+	if r.inBucket { // its keyring does not go back
+		return nil
+	}
 	if r.keyCopy != nil {
 		if err := r.putKeyring(r.keyCopy); err != nil {
 			return err
@@ -528,6 +534,9 @@ func (r *rebuild) saveKeyring(ctx context.Context) error {
 	err := drives.MergeKeyring(ctx, &r.Node, from, datadir.RestoredMetadata)
 	if len(r.backups) > 0 { // a backup may have the highest epoch, and yet lack keys of the drives
 		err = errors.Join(err, drives.MergeKeyring(ctx, &r.Node, slices.Concat(r.backups, r.finder.drives()), datadir.RestoredMetadata))
+	}
+	if err == nil && r.origin.keyring != nil {
+		err = datadir.MergeKeyring(ctx, &r.Node, r.origin.keyring, datadir.RestoredMetadata)
 	}
 	if err == nil || errors.Is(err, fsapi.IO) {
 		return err

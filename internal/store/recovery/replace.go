@@ -3,8 +3,10 @@ package recovery
 import (
 	"context"
 	"errors"
+	"io"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/drive"
@@ -25,6 +27,7 @@ import (
 
 // procedure holds what differs between the commands that restore metadata.
 type procedure struct {
+	target target // nil: that of the configured engine
 	// load fills the empty s.engine, and sets s.end if the source has a position.
 	load func(ctx context.Context, s *staged) error
 	// adjust may change the staged metadata and add to the plan, or refuse it. It may be nil.
@@ -46,11 +49,14 @@ type staged struct {
 	meta   *meta.Store // of engine, once that is loaded
 	from   []drive.Drive
 	end    checkpoint.Restored
+	later  kv.Source // the batches after a gap; nil without one
 
-	rollback bool        // the operator gives up later changes on purpose
-	carried  bool        // it has the present locations of all data
-	undo     *undoRecord // nil: no other history is known, so there is nothing to undo
-	pending  pendingRecord
+	at         time.Time   // that the operator has asked for; zero: the newest state
+	rollback   bool        // the operator gives up later changes on purpose
+	carried    bool        // it has the present locations of all data
+	keptAccess bool        // its access settings include all changes of the history that it replaces
+	undo       *undoRecord // nil: no other history is known, so there is nothing to undo
+	pending    pendingRecord
 	// ownSegments are those that it had before carry; nil if nothing was carried over.
 	ownSegments map[fsapi.SegmentID]bool
 }
@@ -58,7 +64,10 @@ type staged struct {
 // replace runs a procedure up to and including the commit. After an error the store is unchanged, unless the commit itself
 // has failed.
 func (r *rebuild) replace(ctx context.Context, p procedure) (out RestoreResult, err error) {
-	t := r.target(p.dryRun)
+	t := p.target
+	if t == nil {
+		t = r.target(p.dryRun)
+	}
 	if out, err = r.stage(ctx, t, p); err != nil {
 		return out, err
 	}
@@ -112,8 +121,8 @@ func (r *rebuild) plan(ctx context.Context, s *staged, p procedure) (err error) 
 		s.As = s.end.Stamp.Time().UTC()
 	}
 	if s.gap = s.end.Gap; s.gap != nil {
-		s.Gap = s.gap.String()
-		if err := r.problem(s.Gap); err != nil {
+		s.Gap, s.later = s.gap.String(), s.gap.Later(s.from, r.Keys.StoreKey())
+		if err := r.reportGap(ctx, s); err != nil {
 			return err
 		}
 	}
@@ -124,6 +133,26 @@ func (r *rebuild) plan(ctx context.Context, s *staged, p procedure) (err error) 
 		return nil
 	}
 	return p.adjust(ctx, s)
+}
+
+// reportGap makes a problem of a gap, unless all that it has taken may be later than the time that was asked for.
+func (r *rebuild) reportGap(ctx context.Context, s *staged) error {
+	if s.at.IsZero() {
+		return r.problem(s.Gap)
+	}
+	endsEarly := false
+	err := s.later(ctx, func(first kv.Batch) error {
+		endsEarly = !first.Stamp.Time().After(s.at)
+		return io.EOF
+	})
+	if err != nil && !errors.Is(err, io.EOF) {
+		return err
+	}
+	if endsEarly {
+		return r.problem(s.Gap)
+	}
+	r.notify(s.Gap)
+	return nil
 }
 
 // seal writes into the staged metadata all that must be there from the moment of the commit.
@@ -137,7 +166,13 @@ func (r *rebuild) seal(ctx context.Context, s *staged, p procedure) error {
 	if err := r.quarantineShared(ctx, s); err != nil {
 		return err
 	}
-	if r.gap = nil; s.gap != nil && !s.rollback {
+	if err := r.recordHome(ctx, s); err != nil {
+		return err
+	}
+	if err := s.revokeAsLater(ctx); err != nil {
+		return err
+	}
+	if r.gap = nil; s.later != nil && !s.rollback {
 		r.gap = s.gap
 		if err := protectLateData(ctx, s.meta, &r.Node); err != nil {
 			return err

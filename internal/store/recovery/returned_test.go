@@ -22,20 +22,24 @@ import (
 // newLateRig returns a store whose drives have a copy of the metadata, and a segment that this does not know.
 func newLateRig(t *testing.T) (r *storeRig, late fsapi.SegmentID) {
 	r = newStoreRig(t)
-	ctx := t.Context()
 	r.open(func(n *store.Store) {
-		r.must(n.Start(ctx))
-		vol := n.Volumes.All()[0].ID
-		p, err := n.Meta.VolumePolicy(ctx, vol)
-		r.must(err)
-		b := n.Blob.NewBatch(ctx, vol, blob.ClassOf(p))
-		_, err = b.AddNew(ctx, 7, 0, bytes.Repeat([]byte("late"), 10_000), false)
-		r.must(err)
-		st, err := b.Finish(ctx, blob.Segment)
-		r.must(err)
-		late = st.Segments[0].ID
+		r.must(n.Start(t.Context()))
+		late = r.writeUnrecorded(n)
 	})
 	return r, late
+}
+
+// writeUnrecorded stores a segment, and does not commit it.
+func (r *storeRig) writeUnrecorded(n *store.Store) fsapi.SegmentID {
+	ctx, vol := r.t.Context(), n.Volumes.All()[0].ID
+	p, err := n.Meta.VolumePolicy(ctx, vol)
+	r.must(err)
+	b := n.Blob.NewBatch(ctx, vol, blob.ClassOf(p))
+	_, err = b.AddNew(ctx, 7, 0, bytes.Repeat([]byte("late"), 10_000), false)
+	r.must(err)
+	st, err := b.Finish(ctx, blob.Segment)
+	r.must(err)
+	return st.Segments[0].ID
 }
 
 // wantAdopted checks that a segment is recorded, and that the orphan sweep runs.

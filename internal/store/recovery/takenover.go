@@ -11,9 +11,11 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/backend/keyring"
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/store"
+	"github.com/strakefs/strake/internal/store/datadir"
 )
 
 // This file lets a finder read the drives that another store has taken over, and a recovery take them back.
@@ -107,6 +109,42 @@ func (f *finder) refuseTaken(probes []probeResult) {
 			s.err = errTakenOver
 		}
 	}
+}
+
+// findTakenAgain returns a closed finder with the drives that an interrupted recovery has yet to take back. It leaves out those that the
+// other store has used since: the user's decision was about a store that had stopped.
+func (r *rebuild) findTakenAgain(ctx context.Context, n *store.Store) (*finder, error) {
+	f := newFinder(n.FS)
+	defer func() { _ = f.close() }() // nothing was written
+	f.store, f.machine = datadir.StoreID(n.Keys.StoreKey()), n.Machine
+	for _, d := range r.pending.Drives {
+		rec, recorded := n.Drives.Record(d.ID)
+		if !d.Taken || !recorded && !d.Named {
+			continue
+		}
+		f.learnKeys(meta.DriveRecord{Kind: d.Kind, Where: d.Where, Keys: string(d.Keys)}, n.Keys.StoreKey())
+		f.scan(ctx, []string{d.Where}, nil)
+		switch now := f.byID(d.ID); {
+		case now == nil && recorded:
+			r.unreached = append(r.unreached, d)
+		case now == nil:
+		case !now.taken: // it was claimed before the interruption, but perhaps not recorded
+			now.taken = !recorded
+		case now.generation != d.Generation:
+			f.drop(d.Where, errTakenOver)
+			command := shell.Inline("strake drive set %s --path %s --take-over", rec.Name, d.Where)
+			if !recorded {
+				command = shell.Inline("strake drive add NAME %s --take-over", d.Where)
+			}
+			if err := r.problem("another store has used " + d.Where + " since the recovery, and keeps it: " + command + " takes it back"); err != nil {
+				return nil, err
+			}
+		}
+	}
+	f.found = slices.DeleteFunc(f.found, func(s probeResult) bool { // another disk may be mounted there now
+		return !slices.ContainsFunc(r.pending.Drives, func(d foundDrive) bool { return d.ID == s.drive.Info().ID && d.Where == s.where })
+	})
+	return f, ctx.Err()
 }
 
 // takeBack gives the restored store n the drives that another store had taken over. That store's metadata is set aside

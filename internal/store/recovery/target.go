@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
@@ -30,10 +31,31 @@ type target interface {
 // target returns the target for the configured engine; for a dry run always a directory. The keyring must be
 // open.
 func (r *rebuild) target(dryRun bool) target {
-	if r.Config.Engine.Shared() && !dryRun {
-		return &sharedTarget{r: r}
+	switch {
+	case dryRun || !r.Config.Engine.Shared():
+		return dirTarget{r}
+	case r.inBucket:
+		return uploadTarget{dirTarget{r}, r.present.view.Seq()}
 	}
-	return dirTarget{r}
+	return &sharedTarget{r: r}
+}
+
+// noteRefusal tells a dry run what the shared target of the real one would say. That is no error, since scripts try their backups with the
+// configuration of the live store.
+func (r *rebuild) noteRefusal(ctx context.Context, p *Plan) {
+	if !r.Config.Engine.Shared() || r.inBucket {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, openTimeout)
+	defer cancel()
+	t := &sharedTarget{r: r}
+	err := t.connect(ctx)
+	if err == nil {
+		_, err = t.checkVacant(ctx)
+	}
+	if err != nil {
+		p.Refusal = problem.OneLine(err)
+	}
 }
 
 // dirTarget is the directory of the embedded engine.
@@ -77,16 +99,23 @@ type sharedTarget struct {
 	mark *datadir.LoadMark
 }
 
+func (t *sharedTarget) connect(ctx context.Context) error {
+	store, err := t.r.SharedPart(ctx, datadir.BucketKeys)
+	if err != nil {
+		return err
+	}
+	t.r.OnClose(store.Close)
+	t.keys = t.r.KeyringIn(ctx, store)
+	t.mark = datadir.NewLoadMark(store, !t.r.Config.Engine.Lease)
+	return nil
+}
+
 // open implements target.
 func (t *sharedTarget) open(ctx context.Context) (kv.Engine, error) {
 	r := t.r
-	store, err := r.SharedPart(ctx, datadir.BucketKeys)
-	if err != nil {
+	if err := t.connect(ctx); err != nil {
 		return nil, err
 	}
-	r.OnClose(store.Close)
-	t.keys = r.KeyringIn(ctx, store)
-	t.mark = datadir.NewLoadMark(store, !r.Config.Engine.Lease)
 	fresh, err := t.begin(ctx)
 	if err != nil {
 		return nil, err
@@ -103,16 +132,16 @@ func (t *sharedTarget) open(ctx context.Context) (kv.Engine, error) {
 		return nil, err
 	}
 	if !fresh {
-		if err := r.empty(ctx, e); err != nil {
+		if err := r.empty(ctx, e, "remove the remains of an interrupted load"); err != nil {
 			return nil, errors.Join(err, e.Close())
 		}
 	}
 	return e, nil
 }
 
-// begin sets the load marker. The bucket must be empty (fresh), or hold only the remains of an interrupted
-// load.
-func (t *sharedTarget) begin(ctx context.Context) (fresh bool, err error) {
+// checkVacant returns fsapi.Exist unless the bucket is empty, or holds only the remains of an interrupted load. whole reports that this
+// load had written all metadata.
+func (t *sharedTarget) checkVacant(ctx context.Context) (whole bool, err error) {
 	if err := t.refuseStore(); err != nil {
 		return false, err
 	}
@@ -120,6 +149,12 @@ func (t *sharedTarget) begin(ctx context.Context) (fresh bool, err error) {
 	if errors.Is(err, fsapi.NotExist) {
 		err = t.refuseUnknown(ctx)
 	}
+	return before.Whole, err
+}
+
+// begin sets the load marker in a vacant bucket. fresh reports that it was empty.
+func (t *sharedTarget) begin(ctx context.Context) (fresh bool, err error) {
+	wasWhole, err := t.checkVacant(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -127,7 +162,7 @@ func (t *sharedTarget) begin(ctx context.Context) (fresh bool, err error) {
 		return false, err
 	}
 	if err := t.refuseStore(); err != nil { // another load has just finished
-		if !fresh && !before.Whole { // its metadata may have been removed: the marker must stay to say so
+		if !fresh && !wasWhole { // its metadata may have been removed: the marker must stay to say so
 			return false, err
 		}
 		return false, errors.Join(err, t.mark.End(ctx))
@@ -158,27 +193,27 @@ func (t *sharedTarget) refuseUnknown(ctx context.Context) error {
 // emptyKeys is how many keys are removed in a transaction.
 const emptyKeys = 10_000
 
-// empty deletes every key of an engine.
-func (r *rebuild) empty(ctx context.Context, e kv.Engine) error {
+// empty deletes every key of an engine, and reports its progress as a phase.
+func (r *rebuild) empty(ctx context.Context, e kv.Engine, phase string) error {
+	from := []byte{0}
 	for n := int64(0); ; {
-		left := 0
+		var keys [][]byte
 		_, err := e.Update(ctx, kv.UpdateOptions{}, func(tx kv.Tx) error {
-			var keys [][]byte
-			err := tx.PeekScan([]byte{0}, nil, func(k, _ []byte) (bool, error) {
+			keys = nil
+			err := tx.PeekScan(from, nil, func(k, _ []byte) (bool, error) {
 				keys = append(keys, slices.Clone(k))
 				return len(keys) < emptyKeys, nil
 			})
 			for _, k := range keys {
 				tx.Delete(k)
 			}
-			left = len(keys)
 			return err
 		})
-		if err != nil || left == 0 {
+		if err != nil || len(keys) == 0 {
 			return err
 		}
-		n += int64(left)
-		if err := r.emit(api.FsckEvent{Phase: "remove the remains of an interrupted load", Done: n}); err != nil {
+		n, from = n+int64(len(keys)), keys[len(keys)-1]
+		if err := r.emit(api.FsckEvent{Phase: phase, Done: n}); err != nil {
 			return err
 		}
 	}

@@ -171,7 +171,8 @@ func (r *tikvRig) load(cfg config.Config, dump []byte) error {
 	l, err := newRebuild(datadir.Machine{}, cfg, nil, func(api.FsckEvent) error { return nil })
 	r.must(err)
 	l.Cluster = r.cluster
-	return l.load(r.t.Context(), bytes.NewReader(dump))
+	_, err = l.load(r.t.Context(), bytes.NewReader(dump))
+	return err
 }
 
 // TestTiKVThereAndBack moves a store from a disk to TiKV and back.

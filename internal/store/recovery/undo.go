@@ -33,12 +33,24 @@ type undoRecord struct {
 	AsOf time.Time `json:"as_of,omitzero"` // of the state that it has restored
 	// Kept names the directory with the replaced metadata, in the data directory of the node that ran the restore.
 	Kept string `json:"kept,omitempty"`
-	// Epoch is that of the abandoned history's log on the drives; 0: they had none.
+	// InBucket is set if the store's bucket keeps the replaced metadata, as formerSetting says.
+	InBucket bool `json:"in_bucket,omitempty"`
+	// Origin is the URL of the bucket that the store has left by the restore.
+	Origin string `json:"origin,omitempty"`
+	// Backups have more of the abandoned history than the drives.
+	Backups []string `json:"backups,omitempty"`
+	// Epoch is that of the abandoned history's log in Backups, or else on the drives; 0: they had none.
 	Epoch uint64 `json:"epoch,string,omitempty"`
 	// Keys is the oldest data key that each volume had. The abandoned history may need it.
 	Keys map[fsapi.VolumeID]fsapi.KeyVersion `json:"keys,omitempty"`
 	// Carried is set if the restore took over the abandoned history's locations of data, so that its own are the newer ones.
 	Carried bool `json:"carried,omitempty"`
+	// KeptAccess is set if the restore took over the abandoned history's access settings. Otherwise Credentials has the hashes of
+	// the tokens and links that it has restored.
+	KeptAccess  bool     `json:"kept_access,omitempty"`
+	Credentials []string `json:"credentials,omitempty"`
+	// WasUndo is set if the restore was itself an undo.
+	WasUndo bool `json:"was_undo,omitempty"`
 	// Generation is that of the keyring at the restore.
 	Generation uint64 `json:"generation,string"`
 }
@@ -50,10 +62,23 @@ func readUndo(ctx context.Context, m *meta.Store) (rec undoRecord, found bool, e
 
 // abandon notes in s where the history that it replaces can be found.
 func (r *rebuild) abandon(ctx context.Context, s *staged, from []drive.Drive) error {
-	if r.Config.Engine.Shared() { // the target was empty
+	if r.Config.Engine.TiKV() { // it cannot replace its content atomically
 		return nil
 	}
-	rec := undoRecord{AsOf: s.As, Carried: s.carried, Epoch: r.newestHead(ctx, from).Epoch}
+	rec := undoRecord{AsOf: s.As, Carried: s.carried, KeptAccess: s.keptAccess, WasUndo: s.pending.Undo, InBucket: r.inBucket, Origin: r.origin.url}
+	if rec.InBucket {
+		s.undo = &rec
+		return nil
+	}
+	if r.present != nil && r.present.backup {
+		from = r.backups
+		for _, d := range from {
+			rec.Backups = append(rec.Backups, d.Info().Where)
+		}
+	}
+	if r.origin.keyring == nil { // the drives of a store in a bucket have at most the log from before it moved there
+		rec.Epoch = r.newestHead(ctx, from).Epoch
+	}
 	if s.gap != nil {
 		rec.Epoch = max(rec.Epoch, s.gap.Epoch)
 	}
@@ -78,19 +103,24 @@ func (r *rebuild) abandon(ctx context.Context, s *staged, from []drive.Drive) er
 			s.Warnings = append(s.Warnings, "an undo takes back only this restore. For the state before the previous one, use --at "+last.Time.Format(time.RFC3339Nano))
 		}
 	}
-	if rec.Kept != "" || rec.Epoch != 0 {
+	if rec.Kept != "" || rec.Origin != "" || rec.Epoch != 0 {
 		s.undo = &rec
 	}
 	return nil
 }
 
 // recordUndo stores s.undo. Without one the restore continues its history, whose record stays valid.
-func (r *rebuild) recordUndo(ctx context.Context, s *staged) error {
+func (r *rebuild) recordUndo(ctx context.Context, s *staged) (err error) {
 	if s.undo == nil {
 		return nil
 	}
 	s.undo.Time, s.undo.Keys = r.Clock.Now().UTC(), map[fsapi.VolumeID]fsapi.KeyVersion{}
-	s.undo.Generation = r.Keys.Generation()
+	s.undo.Generation = max(r.Keys.Generation(), r.origin.generation)
+	if !s.undo.KeptAccess {
+		if s.undo.Credentials, err = credentialHashes(ctx, s.meta); err != nil {
+			return err
+		}
+	}
 	for _, v := range r.Keys.Volumes() {
 		if len(v.Versions) > 0 {
 			s.undo.Keys[v.ID] = v.Versions[0].Number
@@ -110,6 +140,7 @@ type undo struct {
 	last undoRecord
 	// returned are the drives that were missing in the last restore, and have the abandoned history.
 	returned []drive.Drive
+	volumes  map[fsapi.VolumeID]string // the names in the staged metadata, as far as rescue has needed them
 }
 
 // beginUndo opens the present metadata, and checks that its last restore can be undone.
@@ -120,7 +151,10 @@ func (r *rebuild) beginUndo(ctx context.Context) (*undo, error) {
 	if err := r.openPresent(ctx, 0); err != nil {
 		return nil, fsapi.Wrap(fsapi.KindOf(err), err, "read the present metadata")
 	}
-	const instead = "Nothing was changed. To go back to a time that 'strake meta history' lists, use --at"
+	instead := "Nothing was changed. To go back to a time that 'strake meta history' lists, use --at"
+	if r.inBucket {
+		instead = "Nothing was changed. To go back in time, restore a backup into an empty prefix, with --from"
+	}
 	if r.present == nil {
 		return nil, fsapi.Errorf(fsapi.NotExist, "neither %s nor the drives have metadata that records a restore. %s", r.Dir.Path, instead)
 	}
@@ -155,13 +189,24 @@ func (u *undo) interrupted(ctx context.Context) (bool, error) {
 // before a crash.
 func (u *undo) load(ctx context.Context, s *staged) error {
 	s.rollback, s.pending.Undo = true, true
+	if u.last.InBucket {
+		return u.loadFormer(ctx, s)
+	}
+	if u.last.Origin != "" {
+		there, err := u.reopenOrigin(ctx)
+		if err == nil {
+			return u.loadState(ctx, s, there, u.last.Origin)
+		}
+		if u.last.Epoch == 0 {
+			return fsapi.Errorf(fsapi.KindOf(err), "the metadata from before the restore is in %s, and nothing was changed: %w", u.last.Origin, err)
+		}
+		u.notify(fmt.Sprintf("reading a copy of the previous metadata instead of %s: %v", u.last.Origin, err))
+	}
 	if u.last.Kept != "" {
 		dir := filepath.Join(u.Dir.Path, filepath.Base(u.last.Kept))
 		kept, err := u.openDirectory(ctx, dir)
 		if err == nil {
-			s.Sources, s.from, s.end.Stamp = []string{dir}, u.finder.drives(), kept.stamp
-			err = copyKeys(ctx, kept.view, s.engine)
-			return errors.Join(err, kept.close())
+			return u.loadState(ctx, s, kept, dir)
 		}
 		if u.last.Epoch == 0 {
 			return fsapi.Errorf(fsapi.KindOf(err), "%w, and the drives have no copy of it. Put that directory back, or choose a time with --at", err)
@@ -173,7 +218,16 @@ func (u *undo) load(ctx context.Context, s *staged) error {
 	if len(u.returned) > 0 {
 		return u.loadLog(ctx, s, u.returned, checkpoint.Restore)
 	}
-	err := u.loadLog(ctx, s, slices.Concat(u.backups, u.visible.drives()),
+	if len(u.backups) == 0 { // the user names them if they have moved
+		if err := u.openBackups(ctx, u.last.Backups); err != nil {
+			return err
+		}
+	}
+	from := u.backups
+	if len(u.last.Backups) == 0 {
+		from = slices.Concat(from, u.visible.drives())
+	}
+	err := u.loadLog(ctx, s, from,
 		func(ctx context.Context, from []drive.Drive, key []byte, apply func(kv.Batch) error) (checkpoint.Restored, error) {
 			return checkpoint.RestoreEpoch(ctx, from, key, u.last.Epoch, apply)
 		})
@@ -183,6 +237,76 @@ func (u *undo) load(ctx context.Context, s *staged) error {
 	if u.last.Kept == "" && !s.end.Stamp.Time().After(u.last.AsOf) {
 		return fsapi.Errorf(fsapi.NotExist, "the drives that were found have nothing that the recovery has left out, and nothing was changed. "+
 			"Connect those that were missing to this machine, and repeat the command")
+	}
+	return nil
+}
+
+// loadState copies and closes a state.
+func (u *undo) loadState(ctx context.Context, s *staged, from *state, where string) error {
+	s.Sources, s.from, s.end.Stamp = []string{where}, u.finder.drives(), from.stamp
+	err := copyKeys(ctx, from.view, s.engine)
+	return errors.Join(err, from.close())
+}
+
+// loadFormer loads the history that the store's bucket keeps.
+func (u *undo) loadFormer(ctx context.Context, s *staged) error {
+	b, err := u.readFormer(ctx, &u.Node, u.present.meta)
+	if err != nil {
+		return fsapi.Wrap(fsapi.KindOf(err), err, "the restore of "+u.last.Time.Format(time.RFC3339)+" cannot be undone")
+	}
+	former, err := readState(ctx, b, b)
+	if err != nil {
+		return err
+	}
+	if loss := b.Loss(); loss != nil {
+		if !former.stamp.Time().After(u.last.AsOf) {
+			err := fsapi.Errorf(fsapi.NotExist, "%v. Nothing was changed. Put that object back, and repeat the command", loss.Err)
+			return errors.Join(err, former.close())
+		}
+		s.Gap, s.journalGap = loss.Err.Error(), loss.Err // a further gap
+		if err := u.problem(s.Gap); err != nil {
+			return errors.Join(err, former.close())
+		}
+	}
+	return u.loadState(ctx, s, former, u.Config.Engine.URL)
+}
+
+// reopenOrigin opens the metadata in the bucket that the last restore has left.
+func (u *undo) reopenOrigin(ctx context.Context) (*state, error) {
+	found, there, err := u.readOrigin(ctx, u.last.Origin)
+	switch {
+	case err != nil:
+		return nil, err
+	case found.generation > u.last.Generation: // as in refuseOtherKeys
+		err = fsapi.Errorf(fsapi.Conflict, "its keyring has changes that the restore has not seen: copy its files out with 'strake extract --bucket'")
+	case !there.stamp.Time().After(u.last.AsOf):
+		err = fsapi.Errorf(fsapi.NotExist, "it has nothing that the restore has left out")
+	default:
+		return there, nil
+	}
+	return nil, errors.Join(err, there.close())
+}
+
+// expectNewerContent has lost+found receive the content that is newer than the log of the restored history. It would otherwise
+// count as given up by the undo, and expire.
+func (u *undo) expectNewerContent(ctx context.Context, s *staged) error {
+	t, err := s.meta.Timeline(ctx)
+	if err != nil {
+		return err
+	}
+	recs, err := s.meta.Drives(ctx)
+	if err != nil {
+		return err
+	}
+	for _, rec := range recs {
+		returned := slices.ContainsFunc(u.returned, func(d drive.Drive) bool { return d.Info().ID == rec.ID })
+		neverExamined := t.Rewind != nil && !t.Rewind.Rollback && t.Awaits(rec.ID)
+		if !returned && !neverExamined {
+			continue
+		}
+		if err := s.meta.RecordTakeOver(ctx, rec.ID); err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -202,8 +326,16 @@ func (u *undo) adjust(ctx context.Context, s *staged) error {
 	if err := u.refuseOtherKeys(ctx, s); err != nil {
 		return err
 	}
+	if err := u.expectNewerContent(ctx, s); err != nil {
+		return err
+	}
+	decided, err := u.mergeAccess(ctx, s)
+	if err != nil {
+		return err
+	}
 	selected := func(setting string) bool { // a returned drive is no longer the one with another history
-		return isCarried(setting) && !slices.ContainsFunc(u.returned, func(d drive.Drive) bool { return setting == "drive.generation."+d.Info().ID.String() })
+		return isCarried(setting) && !decided[setting] &&
+			!slices.ContainsFunc(u.returned, func(d drive.Drive) bool { return setting == "drive.generation."+d.Info().ID.String() })
 	}
 	timeline, err := u.present.meta.Timeline(ctx)
 	if err != nil {
@@ -213,24 +345,28 @@ func (u *undo) adjust(ctx context.Context, s *staged) error {
 	if err != nil {
 		return err
 	}
-	s.expired = !timeline.Hold.Active() || len(removed) > 0 // quarantined data does not move off a drive
+	s.holdEnded = !timeline.Hold.Active() || timeline.Hold.Since.After(u.last.Time) // a later hold may have begun after a break
+	s.expired = s.holdEnded || len(removed) > 0                                     // a drive that is removed without an evacuation takes its quarantined data along
 	s.removed = removed
-	if !u.last.Carried { // all tokens are one setting, so a change of any keeps the present list
-		s.Warnings = append(s.Warnings, "a token that was revoked only in the restored history may still be valid: check 'strake token list'")
+	if u.last.WasUndo {
+		s.Warnings = append(s.Warnings, "the last restore was itself an undo, at "+u.last.Time.Format(time.RFC3339)+": this takes it back")
 	}
 	if err := u.carry(ctx, s, carrying{selected: selected, since: u.last.Time, locations: u.last.Carried}); err != nil {
 		return err
 	}
 	copies := &lateFiles{meta: s.meta, dir: "before-undo-" + datadir.Timestamp(u.Clock.Now())}
-	err = u.compareFiles(ctx, s, func(v meta.Volume, f *meta.RemainingFile) bool {
+	err = s.compare(ctx, u.present, func(v meta.Volume, f *meta.RemainingFile) string {
 		if !f.Ctime.After(u.last.Time) { // the restore has brought it back, and nobody has changed it since
-			return false
+			return ""
 		}
 		err := u.rescue(ctx, copies, v, f)
-		if err != nil && len(s.Warnings) < drives.MaxFilesInMessage {
+		if err == nil {
+			return u.volumes[v.ID]
+		}
+		if len(s.Warnings) < drives.MaxFilesInMessage {
 			s.Warnings = append(s.Warnings, fmt.Sprintf("%q cannot be copied to lost+found (%v): a second undo brings it back", pathOf(f), err))
 		}
-		return err == nil
+		return ""
 	})
 	if err != nil {
 		return err
@@ -279,11 +415,16 @@ func (u *undo) rescue(ctx context.Context, copies *lateFiles, v meta.Volume, f *
 	c := meta.Carry{From: u.present.view, To: copies.meta}
 	err := c.Volume(ctx, v)
 	if errors.Is(err, fsapi.Exist) {
-		v.Name = fmt.Sprint("recovered-", v.ID)
+		v.Name = recoveredName(v.ID)
 		err = c.Volume(ctx, v)
 	}
 	if err != nil {
 		return err
+	}
+	if u.volumes[v.ID] == "" {
+		if u.volumes, err = volumeNames(ctx, copies.meta); err != nil {
+			return err
+		}
 	}
 	if err := c.Content(ctx, f); err != nil {
 		return err

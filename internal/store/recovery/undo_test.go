@@ -145,15 +145,10 @@ func TestUndoRecoveryWithReturnedDrive(t *testing.T) {
 
 func testUndoWithReturnedDrive(t *testing.T, served bool) {
 	r, ctx := newStoreRig(t), t.Context()
-	without := func(d config.Drive, fn func()) {
-		r.must(os.Rename(d.Path, d.Path+".away"))
-		fn()
-		r.must(os.Rename(d.Path+".away", d.Path))
-	}
 	r.serve(func(n *store.Store) { r.setRootXattrs(n, publicBucket) })
-	without(r.cfg.Drives[0], func() { r.serve(func(n *store.Store) { r.setRootXattrs(n, privateBucket) }) })
+	r.without(r.cfg.Drives[0], func() { r.serve(func(n *store.Store) { r.setRootXattrs(n, privateBucket) }) })
 	r.must(os.RemoveAll(datadir.Layout{Path: r.cfg.Data.Dir}.Meta()))
-	without(r.cfg.Drives[1], func() {
+	r.without(r.cfg.Drives[1], func() {
 		r.must(Rebuild(ctx, openExisting, r.cfg, RebuildRequest{}, ignoreEvents))
 		r.serve(func(n *store.Store) { r.wantRootXattrs(n, publicBucket) })
 		if _, err := MetaRestore(ctx, openExisting, r.cfg, RestoreRequest{Undo: true}, ignoreEvents); !errors.Is(err, fsapi.NotExist) {

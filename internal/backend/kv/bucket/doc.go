@@ -19,7 +19,8 @@
 //	   earlier writer was paused, its next upload collides with the fence. Its other uploads
 //	   in flight are never read, because the new epoch continues epochGap numbers later.
 //	B5 A manifest contains only batches that are in the journal. So even the manifest of a
-//	   writer that has since been fenced is a valid prefix of the history.
+//	   writer that has since been fenced is a valid prefix of the history. The exception is
+//	   a staged writer, whose only manifest begins another history (former.go).
 //	B6 After writing its fence, a new writer rereads the head. If the head has changed, the
 //	   apparent end of the journal may have been a garbage-collected number.
 //	B7 Every object has a twin, and counts as written once both exist. The primary decides

@@ -15,7 +15,7 @@ import (
 )
 
 // Follower is a read-only engine that polls a writer's journal. It lags slightly, and exposes only durable batches. It
-// never writes to the bucket and does not fence the writer.
+// does not fence the writer, and only CheckObjects can write to the bucket.
 type Follower struct {
 	*kv.Follower
 	s           *store // provides the options, bucket and cache; its journal is unused
@@ -49,7 +49,9 @@ func Follow(ctx context.Context, o Options) (*Follower, error) {
 		}
 		return nil, errors.Join(err, f.s.abortOpen())
 	}
-	f.s.background.Go(f.runPolls)
+	if o.Former == nil {
+		f.s.background.Go(f.runPolls)
+	}
 	return f, nil
 }
 
@@ -62,7 +64,11 @@ func (f *Follower) start(ctx context.Context) error {
 		return fsapi.Wrap(fsapi.IO, err, "kv: clean "+s.opts.Dir)
 	}
 	s.cache = newPageCache(s.ctx, noSyncFS{s.opts.FS}, path.Join(s.opts.Dir, "cache"), &s.opts, s.remote)
-	g, r, err := f.buildGeneration(ctx)
+	build := f.buildGeneration
+	if s.opts.Former != nil {
+		build = f.buildFormer
+	}
+	g, r, err := build(ctx)
 	if err != nil {
 		return err
 	}
@@ -132,6 +138,9 @@ func (f *Follower) buildAt(ctx context.Context, h head) (*generation, *replayer,
 	}}
 	if f.s.opts.AcceptLoss {
 		scan.onGap = r.noteGap
+	}
+	if former := f.s.opts.Former; former != nil {
+		scan.last, scan.visit = former.Fence, withoutAbortedAttempts(scan.visit)
 	}
 	if err := f.s.remote.scanJournal(ctx, &scan); err != nil {
 		return nil, nil, errors.Join(err, g.close())

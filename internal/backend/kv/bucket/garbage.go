@@ -22,6 +22,10 @@ import (
 func (s *store) garbageFor(next *manifest) []garbage {
 	old := &s.chain.current
 	now := s.opts.Clock.Now().UnixMilli()
+	if s.chain.keepCurrent {
+		now = keptSince
+	}
+	keptEpoch := old.keptEpoch()
 	out := append([]garbage{}, old.garbage...)
 	if old.number > 0 {
 		out = append(out, garbage{sinceUnixMilli: now, key: old.manifestKey()})
@@ -31,7 +35,11 @@ func (s *store) garbageFor(next *manifest) []garbage {
 		live[t.ref.salt] = true
 	}
 	for _, t := range old.tables {
-		if !live[t.ref.salt] {
+		switch {
+		case live[t.ref.salt]:
+		case t.ref.epoch <= keptEpoch: // it was inherited from a manifest that is kept
+			out = append(out, garbage{sinceUnixMilli: keptSince, key: t.ref.tableKey()})
+		default:
 			out = append(out, garbage{sinceUnixMilli: now, key: t.ref.tableKey()})
 		}
 	}

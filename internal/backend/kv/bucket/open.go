@@ -41,7 +41,7 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 	o.setDefaults()
 	s := newStore(o)
 	e, err := s.start(ctx)
-	if isFull(err) && !o.AcceptLoss {
+	if isFull(err) && !o.Staged {
 		s.cancel()
 		if failed := s.abortOpen(); failed != nil {
 			return nil, errors.Join(err, failed)
@@ -114,7 +114,7 @@ func (s *store) run(config kv.Config) (*Engine, error) {
 		return nil, err
 	}
 	s.remote.maxAttempts = 0
-	if !s.opts.AcceptLoss {
+	if !s.opts.Staged {
 		s.background.Go(s.runCheckpoints)
 	}
 	s.background.Go(s.runUploads)

@@ -43,9 +43,14 @@ type Options struct {
 	WriterName string
 	// Lease allows an object store without conditional writes. If nil, Open rejects such a store.
 	Lease *Lease
-	// AcceptLoss opens the state before a gap in the journal, instead of failing. Such a writer makes no checkpoint by itself, so the
-	// gap stays and keeps other starts out until Engine.Checkpoint is called. Such a follower does not advance past a gap.
+	// Staged makes a writer keep its batches out of the journal, and make no checkpoint by itself. None is durable, whatever Sync
+	// returns, until Engine.Replace commits them all.
+	Staged bool
+	// AcceptLoss opens the state before a gap in the journal, instead of failing. Such a writer is Staged, so the gap stays and keeps
+	// other starts out until it commits. Such a follower does not advance past a gap.
 	AcceptLoss bool
+	// Former makes a follower read a history that Engine.Replace has ended, instead of the present one. It never advances.
+	Former *History
 
 	// DiskBytes limits the table cache in Dir. Tables that are not yet uploaded do not count.
 	DiskBytes int64
@@ -88,6 +93,7 @@ type Options struct {
 }
 
 func (o *Options) setDefaults() {
+	o.Staged = o.Staged || o.AcceptLoss
 	o.DiskBytes = cmp.Or(o.DiskBytes, DefaultDiskBytes)
 	o.CacheBytes = cmp.Or(o.CacheBytes, DefaultCacheBytes)
 	o.MemTableBytes = cmp.Or(o.MemTableBytes, DefaultMemTableBytes)

@@ -25,6 +25,8 @@ type journalScan struct {
 	visit func(journalRecord) error
 	// listedOnly ignores objects that appear during the scan, which might never catch up with a running writer.
 	listedOnly bool
+	// last is the number after which the scan ends; 0: none.
+	last uint64
 	// onGap is told of lost objects from number n on, which the scan then skips. If it is nil, they fail the scan.
 	onGap func(n uint64, err error)
 }
@@ -41,7 +43,7 @@ func (c *bucketClient) scanJournal(ctx context.Context, s *journalScan) error {
 	defer reads.Wait()
 	defer cancel()
 	results := prefetch(ctx, &reads, s.read, listed)
-	for len(listed) > 0 || !s.listedOnly {
+	for (len(listed) > 0 || !s.listedOnly) && (s.last == 0 || s.next <= s.last) {
 		var got prefetchResult
 		for ; len(listed) > 0 && listed[0] <= s.next; listed = listed[1:] {
 			if f, more := <-results; more && listed[0] == s.next {

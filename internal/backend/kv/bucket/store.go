@@ -147,14 +147,17 @@ func (s *store) Apply(c kv.Commit) error {
 func (s *store) applyAndQueue(c kv.Commit) (pending int64, err error) {
 	s.applyMu.Lock()
 	defer s.applyMu.Unlock()
-	if err := s.Tables.Apply(c); err != nil {
+	if err := s.Tables.Apply(c); err != nil || s.opts.Staged {
 		return 0, err
 	}
 	return s.queue.add(c, s.opts.ObjectBytes), nil
 }
 
-// uploadApplied makes every applied batch durable.
+// uploadApplied makes every applied batch durable, unless they are staged.
 func (s *store) uploadApplied(ctx context.Context) error {
+	if s.opts.Staged {
+		return s.failure()
+	}
 	if err := s.deferred.await(ctx); err != nil {
 		return err
 	}
@@ -232,7 +235,7 @@ func (s *store) Sync() error { return s.uploadApplied(s.ctx) }
 func (s *store) Close() error {
 	s.stopBackground()
 	s.background.Wait()
-	if s.failure() == nil && s.ctx.Err() == nil && !s.opts.AcceptLoss {
+	if s.failure() == nil && s.ctx.Err() == nil && !s.opts.Staged {
 		s.checkpointOnClose()
 	}
 	s.cancel()
@@ -246,6 +249,7 @@ type manifestChain struct {
 	current       manifest        // guarded by mu
 	pendingHead   *conditionalPut // a head write with unknown outcome; guarded by mu
 	repairs       []twin.Damage   // made by the start, until a scrub reports them; guarded by mu
+	keepCurrent   bool            // the next manifest keeps the objects of current; guarded by mu
 	orphansMarked bool            // guarded by mu
 	gcFailed      bool            // the last garbage collection failed; guarded by mu
 }
