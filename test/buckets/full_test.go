@@ -149,6 +149,35 @@ func (s *fullStore) deleteWayOut(fill func(), status string) {
 
 func (s *fullStore) exceedCap() { s.limit.Store(s.used() - fileBytes/2) }
 
+// A bucket that is too full to record anything still gives up its quarantined data.
+func TestCappedStoreReleasesQuarantine(t *testing.T) {
+	s := newFullStore(t)
+	s.flags = []string{"--bucket", s.url}
+	s.serve()
+	s.create("a", "b", "c")
+	segments, image := filepath.Join(s.objects, "store", "drive", "seg"), filepath.Join(t.TempDir(), "seg")
+	must(t, exec.Command("cp", "-a", segments, image).Run())
+	s.purge("a", "b", "c")
+	s.run("gc", "--now")
+	s.create("kept")
+	s.server.Stop()
+	must(t, exec.Command("cp", "-aT", image, segments).Run())
+	s.serve()
+	s.run("quarantine", "list")
+	s.run("flush")
+	s.exceedCap()
+	s.wantFull("in quarantine")
+	if out, err := s.try("quarantine", "release"); err == nil || !strings.Contains(out+err.Error(), "strake gc --now") {
+		t.Fatalf("the release: %s, %v", out, err)
+	}
+	s.run("gc", "--now")
+	s.create("new")
+	s.server.Kill()
+	s.serve()
+	s.wantIntact("kept", "new")
+	s.run("fsck", "--online")
+}
+
 func TestCappedStore(t *testing.T) {
 	s := newFullStore(t)
 	var doors strings.Builder // none may need room to open

@@ -49,6 +49,7 @@ var guards = map[string][]guard{
 	"blob/upkeep/orphanfate.go": {
 		{"in flight", "«s.o.Clock.Now().Sub(issued) < orphanDelay»", false, "TestOrphans"},
 		{"unknown is not dead", "case «o.dead» && !takenOver", true, "TestUnknownSegmentIsQuarantined"},
+		{"seen before its release", "ended := «!o.discovered»", true, "TestReleaseSparesWhatItDiscovers"},
 		{"files lack its chunks", "case «c.IsNeeded()»", false, "TestLackedChunksAreAdopted"},
 		{"their drive may return", "«c.AwaitsDrive()»", false, "TestOrphanWaitsForTheOtherCopyOfItsChunks"},
 		{"adopted in part", "wasDead || «left == 0»", true, "TestRollbackQuarantinesNewerContent"},

@@ -160,6 +160,8 @@ type Drive struct {
 	Segments     int64 `json:"segments"`
 	Bytes        int64 `json:"bytes"`            // of segments on it
 	CachedBytes  int64 `json:"cached,omitempty"` // bytes of it in the disk cache
+	// QuarantinedBytes is the quarantined data on it. That of a leaving drive counts only until it is copied to others.
+	QuarantinedBytes int64 `json:"quarantined,omitempty"`
 	// Latency is the moving average for each class of call (read, write, commit, …) since the drive was opened.
 	Latency map[string]time.Duration `json:"latency_ns,omitempty"`
 	// Errors counts unexpected failures since the drive was opened. LastError is the newest.

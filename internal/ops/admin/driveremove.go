@@ -34,13 +34,16 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 	if id == 0 {
 		return api.Drive{}, fsapi.Errorf(fsapi.NotExist, "there is no drive named %q", req.Name)
 	}
+	if err := h.upkeep.QuarantineDeadOn(ctx, id); err != nil && !req.AcceptLoss {
+		return api.Drive{}, err
+	}
 	last, found := h.lastMove(ctx, id)
 	rebuilding := found && !last.State.Ended() && h.drives.Set.State(id) == drive.Retired
 	held, bytes, err := h.upkeep.CountSegmentsOn(ctx, id)
 	if err != nil {
 		return api.Drive{}, err
 	}
-	quarantined := h.quarantineLosses(ctx, id)
+	quarantined := quarantineLosses(req.Name, h.quarantinedOn(ctx, id))
 	if held == 0 {
 		if err := h.confirmWithout(ctx, req.Name, quarantined...); err != nil {
 			return api.Drive{}, err
@@ -78,6 +81,9 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 		}
 		if lost > 0 {
 			h.log.Warn("data was given up with a drive: 'strake fsck --online' names the files", "drive", req.Name, "segments", lost, "bytes", bytes)
+			if err := h.upkeep.ReexamineQuarantine(ctx); err != nil {
+				h.log.Warn("the quarantine may have some of it: 'strake gc --now' looks there", "err", err)
+			}
 		}
 		d.Note = givenUp
 	}
@@ -239,7 +245,7 @@ func (h *Drives) driveReplicas(ctx context.Context, req api.ReplicasReq) (api.Re
 
 // driveNote returns a note for the operator about a drive. For a drive that is leaving, it says whether the disk may be
 // pulled.
-func (h *Drives) driveNote(ctx context.Context, id fsapi.DriveID, counted *redundancy.Summary) (string, error) {
+func (h *Drives) driveNote(ctx context.Context, id fsapi.DriveID, counted *redundancy.Summary, quarantined int64) (string, error) {
 	if !counted.Ready { // every drive looks empty
 		return "", nil
 	}
@@ -270,7 +276,7 @@ func (h *Drives) driveNote(ctx context.Context, id fsapi.DriveID, counted *redun
 			"Strake keeps them for %s (gc.delay), in case older metadata is restored",
 			units.FormatSize(usage.Parts.Bytes), units.FormatTime(h.gcDelay)), nil
 	}
-	if kept := h.quarantineLosses(ctx, id); held == 0 && len(kept) > 0 {
+	if kept := quarantineLosses(rec.Name, quarantined); held == 0 && len(kept) > 0 {
 		return "all data in use is copied. " + kept[0], nil
 	}
 	text := pullText(held, only, bytes, readable)

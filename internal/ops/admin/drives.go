@@ -109,7 +109,8 @@ func (h *Drives) List(ctx context.Context) (api.Drives, error) {
 	for _, rec := range h.drives.List() {
 		id := rec.ID
 		d := h.drives.Describe(ctx, id, s.Drives[id])
-		if d.Note, err = h.driveNote(ctx, id, &s); err != nil {
+		d.QuarantinedBytes = h.quarantinedOn(ctx, id)
+		if d.Note, err = h.driveNote(ctx, id, &s, d.QuarantinedBytes); err != nil {
 			return out, err
 		}
 		out.Drives = append(out.Drives, d)
@@ -135,7 +136,8 @@ func (h *Drives) describeDrive(ctx context.Context, id fsapi.DriveID) (api.Drive
 		return api.Drive{}, err
 	}
 	d := h.drives.Describe(ctx, id, s.Drives[id])
-	d.Note, err = h.driveNote(ctx, id, &s)
+	d.QuarantinedBytes = h.quarantinedOn(ctx, id)
+	d.Note, err = h.driveNote(ctx, id, &s, d.QuarantinedBytes)
 	return d, err
 }
 

@@ -150,6 +150,7 @@ func (h *AllGroups) merge(ctx context.Context, d *api.Drive, ps parts) {
 	if len(ps) == 0 {
 		return
 	}
+	d.QuarantinedBytes += quarantinedIn(ps)
 	var notes string
 	for _, a := range ps {
 		p := a.Value
@@ -176,9 +177,22 @@ func (h *AllGroups) merge(ctx context.Context, d *api.Drive, ps parts) {
 	d.Note = problem.Lines(d.Note, notes)
 }
 
+// quarantinedIn sums up api.Drive.QuarantinedBytes.
+func quarantinedIn(ps parts) (bytes int64) {
+	for _, p := range ps {
+		if p.Value != nil {
+			bytes += p.Value.QuarantinedBytes
+		}
+	}
+	return bytes
+}
+
 // pullNote says whether the disk of a leaving drive may be pulled; "" if no further group has anything on it.
 func (h *AllGroups) pullNote(ctx context.Context, d *api.Drive, ps parts) string {
 	if !slices.ContainsFunc(ps, func(p route.Answer[*api.Drive]) bool { return p.Err != nil || p.Value != nil && p.Value.Segments > 0 }) {
+		if d.Segments == 0 && d.QuarantinedBytes > 0 {
+			return "all data in use is copied. " + quarantineLosses(d.Name, d.QuarantinedBytes)[0]
+		}
 		return ""
 	}
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
@@ -363,9 +377,10 @@ func (h *AllGroups) removeDrive(ctx context.Context, req api.DriveRemove) (api.D
 			return api.Drive{}, refusedLoss(req.Name, &only)
 		}
 	}
+	quarantined := quarantineLosses(req.Name, h.drives.quarantinedOn(ctx, id)+quarantinedIn(ps))
 	if rest.Asks(ctx) { // confirm now, since the further groups act first and do not ask
 		only, _ := h.only(ctx, api.DriveOnlyReq{Name: req.Name, Limit: 1}, ps)
-		if err := h.drives.confirmWithout(ctx, req.Name, drives.GivenUpLosses(&only, "drive "+req.Name)...); err != nil {
+		if err := h.drives.confirmWithout(ctx, req.Name, append(drives.GivenUpLosses(&only, "drive "+req.Name), quarantined...)...); err != nil {
 			return api.Drive{}, err
 		}
 	}
@@ -375,6 +390,9 @@ func (h *AllGroups) removeDrive(ctx context.Context, req api.DriveRemove) (api.D
 	var notes, waiting string
 	if err := route.Failures(ps); err != nil { // only with AcceptLoss: a permanently lost group must not block the removal
 		notes = "it was not removed from " + problem.OneLine(err)
+	}
+	if quarantinedIn(ps) > 0 { // group 0 warns only of its own
+		notes = problem.Lines(notes, quarantined[0])
 	}
 	ps = slices.DeleteFunc(ps, func(p route.Answer[*api.Drive]) bool { return p.Err != nil })
 	answers := onParts(ctx, h, ps, apiv1.RemoveDrive, func(_ uint32, name string) (api.DriveRemove, error) {
@@ -395,7 +413,7 @@ func (h *AllGroups) removeDrive(ctx context.Context, req api.DriveRemove) (api.D
 	var err error
 	if waiting == "" {
 		d, err = h.drives.removeDrive(ctx, req)
-	} else if err = h.drives.confirmWithout(ctx, req.Name); err == nil {
+	} else if err = h.drives.confirmWithout(ctx, req.Name, quarantined...); err == nil {
 		if d, _, err = h.drives.retire(ctx, req); err == nil {
 			d = h.withParts(ctx, d)
 			d.Error = waiting

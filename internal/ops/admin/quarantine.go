@@ -110,15 +110,17 @@ func (h *AllGroups) releaseQuarantine(ctx context.Context, req api.QuarantineRel
 	if err != nil {
 		return api.QuarantineReport{}, err
 	}
-	var foreign int64
+	byCause := map[meta.QuarantineCause]int64{}
 	for _, item := range q.Items {
-		if item.Cause == string(meta.CauseForeign) {
-			foreign += item.Bytes
-		}
+		byCause[meta.QuarantineCause(item.Cause)] += item.Bytes
 	}
+	foreign := byCause[meta.CauseForeign]
 	var losses []string
 	if own := q.Bytes - foreign; own > 0 {
 		losses = append(losses, fmt.Sprintf("%s of quarantined data are deleted for good.", units.FormatSize(own)))
+	}
+	if newer := byCause[meta.CauseNewer]; newer > 0 {
+		losses = append(losses, fmt.Sprintf("%s of them are newer files that are not in lost+found.", units.FormatSize(newer)))
 	}
 	if !q.UndoUntil.IsZero() {
 		losses = append(losses, "Undoing the last rollback or recovery will no longer bring back all files.")
@@ -148,10 +150,13 @@ func (h *AllGroups) sweepQuarantine(
 ) (api.QuarantineReport, error) {
 	r, err := h.metadata.upkeep.SweepOrphans(ctx, upkeep.GCOptions{Quarantine: action})
 	out := api.QuarantineReport{Restored: int64(r.Restored), FreedBytes: r.Bytes, Kept: []string{}}
-	if err != nil {
-		return out, err
+	if err == nil {
+		err = h.metadata.meta.Sync(ctx)
 	}
-	if err := h.metadata.meta.Sync(ctx); err != nil {
+	if meta.IsQueued(err) && action != upkeep.RestoreQuarantine {
+		return out, fsapi.Errorf(fsapi.NoSpace, "the bucket is too full to record the release: run 'strake gc --now', which completes it")
+	}
+	if err != nil {
 		return out, err
 	}
 	for _, item := range r.Skipped {
@@ -171,17 +176,22 @@ func (h *AllGroups) sweepQuarantine(
 	return out, partialFailure(route.Failures(answers))
 }
 
+// quarantinedOn returns api.Drive.QuarantinedBytes. It ignores damaged metadata, which must not keep a dead drive in the store.
+func (h *Drives) quarantinedOn(ctx context.Context, id fsapi.DriveID) int64 {
+	use, _ := h.upkeep.QuarantineUse(ctx)
+	if rec, _ := h.drives.Record(id); use.BytesOn(id) == 0 || !h.drives.Wanted(rec).Leaving() {
+		return use.BytesOn(id)
+	}
+	left, _ := h.upkeep.QuarantinedOn(ctx, id)
+	return left.Total()
+}
+
 // quarantineLosses describes the quarantined data that would leave the store together with a drive.
-func (h *Drives) quarantineLosses(ctx context.Context, id fsapi.DriveID) []string {
-	left, _ := h.upkeep.QuarantinedOn(ctx, id) // damaged metadata must not keep a dead drive in the store
-	if left.Total() == 0 || !h.drives.Set.State(id).Readable() {
+func quarantineLosses(name string, bytes int64) []string {
+	if bytes == 0 {
 		return nil
 	}
-	name := h.drives.Label(id)
-	advice := "Keep the drive as it is if you may want them back, or want to undo a rollback"
-	if left.Pending == left.Total() {
-		advice = "Keep the drive as it is until " + shell.Inline("strake drive evacuate %s", name) + " has copied them"
-	}
-	return []string{fmt.Sprintf("Drive %s has %s of quarantined data that were not copied to other drives. %s: see 'strake quarantine list'.",
-		name, units.FormatSize(left.Total()), advice)}
+	return []string{fmt.Sprintf("Drive %s has %s of quarantined data that were not copied to other drives. If you may want them back, "+
+		"or want to undo a rollback, keep the drive as it is. %s copies those of this store, if there is space.",
+		name, units.FormatSize(bytes), shell.Inline("strake drive evacuate %s", name))}
 }

@@ -173,7 +173,7 @@ func (m *Manager) ForgetReplaced(ctx context.Context, id fsapi.DriveID) error {
 	if _, err := m.Forget(ctx, id); err != nil {
 		return err
 	}
-	m.n.Log.Info("a drive was replaced: the old disk is not needed any more", "drive", strings.TrimSuffix(name, "-old"))
+	m.n.Log.Info("a drive was replaced: this store does not need the old disk any more", "drive", strings.TrimSuffix(name, "-old"))
 	return nil
 }
 

@@ -238,7 +238,7 @@ func (s *Space) round(ctx context.Context, copies []policy.Copy, need int64) err
 	}
 	lacks, unreachable := f.Short(ctx, need+margin)
 	if len(lacks) == 0 || s.o.Shared && s.o.Meta.CheckDiskSpace() != nil { // a full bucket cannot record a deletion
-		return errExhausted
+		return s.exhausted(ctx)
 	}
 	sh := &shortage{Shortage: upkeep.Shortage{Lacks: lacks, Planned: upkeep.DriveBytes{}}}
 	sh.IsMet = func() bool { return f.With(ctx, sh.Planned, false).AllCopies >= need+margin }
@@ -283,6 +283,11 @@ func (s *Space) round(ctx context.Context, copies []policy.Copy, need int64) err
 	if freed, _ := s.o.Upkeep.Space.FreeCrashLeftovers(ctx); freed {
 		return s.awaitFreed(ctx, copies, short, reported, recorded)
 	}
+	return s.exhausted(ctx)
+}
+
+// exhausted returns errExhausted, and mentions the quarantine if that takes space.
+func (s *Space) exhausted(ctx context.Context) error {
 	if use, _ := s.o.Upkeep.QuarantineUse(ctx); use.Advice() != "" {
 		return fsapi.Errorf(fsapi.NoSpace, "%w. %s", errExhausted, use.Advice())
 	}

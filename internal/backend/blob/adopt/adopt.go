@@ -195,6 +195,15 @@ func (c *Candidate) UnknownShare() float64 {
 	return float64(bytes) / float64(max(c.record.Payload, 1))
 }
 
+// AsDropped describes the copies that Examine has found, and their chunks.
+func (c *Candidate) AsDropped() meta.DroppedSegment {
+	d := meta.DroppedSegment{Segment: c.record}
+	for _, e := range c.reader.Directory() {
+		d.Chunks = append(d.Chunks, e.Chunk)
+	}
+	return d
+}
+
 // Examine opens a segment without a record, and changes nothing. It returns the errors of Parts.Open, or ErrRecordLost.
 func (a *Adopter) Examine(ctx context.Context, parts Parts) (*Candidate, error) {
 	copies, unidentified := parts.copies(ctx, a.o.Store)

@@ -254,13 +254,16 @@ func (gc *collector) deleteParts(ctx context.Context, why blob.Reason, s *fsapi.
 		return err
 	}
 	r.Deleted++
-	gc.counters.deleted.Add(1)
+	deletions := gc.counters.deleted.Add(1)
 	for _, p := range out.Deleted {
 		r.Bytes += p.Size
 		gc.counters.bytesFreed.Add(uint64(p.Size))
 	}
 	for _, p := range out.Needed {
 		r.noteHeld([]fsapi.DriveID{p.Drive})
+	}
+	if gc.o.OrphanEvery < 0 && deletions%(maxTombstones/16) == 1 {
+		return gc.trimTombstones(ctx)
 	}
 	return nil
 }

@@ -124,8 +124,9 @@ type collector struct {
 
 	dueMu         stepMutex // held by sweepIfDue
 	dues          sweepDues
-	sweepMu       stepMutex  // held by an orphan sweep
-	triedExcess   DriveBytes // by FreeCrashLeftovers; guarded by sweepMu
+	sweepMu       stepMutex   // held by an orphan sweep
+	swept         atomic.Bool // this process has run or requested one
+	triedExcess   DriveBytes  // by FreeCrashLeftovers; guarded by sweepMu
 	quarantineUse quarantineCache
 }
 

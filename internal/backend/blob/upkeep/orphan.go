@@ -62,10 +62,11 @@ type orphanSweep struct {
 	task      *job.Task
 	report    OrphanReport
 
-	timeline  meta.Timeline
-	adopter   *adopt.Adopter
-	rewound   bool            // a listed drive may be newer than the metadata
-	fromImage map[uint64]bool // the starts, by number, that went back in time unnoticed
+	timeline    meta.Timeline
+	adopter     *adopt.Adopter
+	rewound     bool            // a listed drive may be newer than the metadata
+	fromImage   map[uint64]bool // the starts, by number, that went back in time unnoticed
+	quarantined DriveBytes      // before this sweep
 
 	// The result of the listing.
 	listed   []fsapi.DriveID
@@ -83,7 +84,7 @@ type orphanSweep struct {
 func (gc *collector) newOrphanSweep(o GCOptions) *orphanSweep {
 	s := &orphanSweep{
 		collector: gc, request: o, task: job.Unrecorded(JobOrphans), hadOtherOwner: map[fsapi.DriveID]bool{},
-		orphans: map[fsapi.SegmentID]adopt.Parts{}, strays: map[fsapi.SegmentID]adopt.Parts{},
+		orphans: map[fsapi.SegmentID]adopt.Parts{}, strays: map[fsapi.SegmentID]adopt.Parts{}, quarantined: DriveBytes{},
 	}
 	s.adopter = adopt.New(adopt.Options{
 		Meta: gc.o.Meta, Store: gc.o.Store, Drives: gc.o.Drives, AddLostFile: gc.o.AddLostFile,
@@ -102,6 +103,17 @@ func (gc *collector) Reconcile(ctx context.Context, observer Observer) (OrphanRe
 	s := gc.newOrphanSweep(GCOptions{})
 	s.adoptOnly, s.observer = true, observer
 	return s.run(ctx)
+}
+
+// ReexamineQuarantine adopts the quarantined chunks that files have come to lack, as after the loss of a drive.
+func (gc *collector) ReexamineQuarantine(ctx context.Context) error {
+	if use, err := gc.cachedQuarantine(ctx); err != nil || len(use.Groups) == 0 {
+		return err
+	}
+	s := gc.newOrphanSweep(GCOptions{SkipDelay: true})
+	s.adoptOnly = true
+	_, err := s.run(ctx)
+	return err
 }
 
 // runOrphans implements JobOrphans. An interrupted job starts over, because it needs all parts of a segment.
@@ -124,6 +136,8 @@ func (s *orphanSweep) run(ctx context.Context) (OrphanReport, error) {
 	defer unlock()
 	s.lag.updated.Store(0) // a drive may have returned
 	err = s.listAndDecide(ctx)
+	s.swept.Store(true)
+	s.quarantineUse.rescan.Store(true)
 	if s.keptChanged {
 		s.index.tracker.NoteAll()
 	}
@@ -143,7 +157,11 @@ func (s *orphanSweep) listAndDecide(ctx context.Context) (err error) {
 		return err
 	}
 	var quarantined []fsapi.SegmentID
-	if err := s.o.Meta.Quarantined(ctx, func(id fsapi.SegmentID, _ meta.Quarantine) { quarantined = append(quarantined, id) }); err != nil {
+	err = s.o.Meta.Quarantined(ctx, func(id fsapi.SegmentID, q meta.Quarantine) {
+		quarantined = append(quarantined, id)
+		s.quarantined.Add(1, q.Bytes)
+	})
+	if err != nil {
 		return err
 	}
 	if slices.ContainsFunc(s.o.Drives.All(), func(d drive.Drive) bool { return s.timeline.Awaits(d.Info().ID) }) {
@@ -223,6 +241,8 @@ func (s *orphanSweep) mayList(d drive.Info) bool {
 		return state != drive.Offline
 	case d.Spindown && s.awakeOnly:
 		return false
+	case state == drive.Retired: // for copyOffLeavingDrives
+		return s.quarantined[d.ID] > 0
 	}
 	return state.Readable()
 }
@@ -246,6 +266,7 @@ func (s *orphanSweep) comparePage(ctx context.Context, d drive.Drive, page []dri
 			s.orphans[p.Segment] = append(s.orphans[p.Segment], p)
 		case err != nil:
 			return err
+		case s.o.Drives.State(p.Drive) == drive.Retired && !s.timeline.Awaits(p.Drive): // a rebuild leaves its parts there
 		case !p.IsRecordedIn(&seg) && seg.Condemned.IsZero():
 			s.strays[p.Segment] = append(s.strays[p.Segment], p)
 		}
@@ -286,6 +307,15 @@ func (s *orphanSweep) dropTombstones(ctx context.Context, ids []fsapi.SegmentID)
 		return nil
 	}
 	return s.o.Meta.DeleteSegmentTombstones(ctx, slices.DeleteFunc(ids, func(id fsapi.SegmentID) bool { return s.orphans[id] != nil }))
+}
+
+// trimTombstones applies maxTombstones in a store whose periodic sweep is switched off.
+func (gc *collector) trimTombstones(ctx context.Context) error {
+	ids, err := gc.o.Meta.SegmentTombstones(ctx)
+	if err != nil {
+		return err
+	}
+	return gc.o.Meta.DeleteSegmentTombstones(ctx, ids[:max(0, len(ids)-maxTombstones)])
 }
 
 func (s *orphanSweep) recordExamined(ctx context.Context) error {

@@ -34,6 +34,7 @@ type orphan struct {
 	inFlight    bool // this process may yet record it
 	quarantined bool
 	quarantine  meta.Quarantine
+	discovered  bool // this sweep has begun its quarantine, so the owner cannot have meant to release it
 	seenBefore  bool // an earlier sweep has examined these parts, and reported what is wrong with them
 }
 
@@ -106,7 +107,7 @@ func (s *orphanSweep) decideOrphan(ctx context.Context, o *orphan) error {
 	}
 	q := o.quarantine
 	isNew := slices.ContainsFunc(o.parts, func(p adopt.Part) bool { _, known := q.Bytes[p.Drive]; return !known })
-	o.seenBefore = !isNew && !takenOver
+	o.discovered, o.seenBefore = !o.quarantined, !isNew && !takenOver
 	if !o.quarantined || isNew && q.Cause == meta.CauseForeign { // a further part may open
 		q = s.explain(o.parts)
 	}
@@ -117,7 +118,7 @@ func (s *orphanSweep) decideOrphan(ctx context.Context, o *orphan) error {
 	if err := s.putQuarantine(ctx, o, q); err != nil {
 		return err
 	}
-	if ended := s.quarantineEnds(&q); isNew || ended || s.needsAnotherLook(&q) {
+	if ended := !o.discovered && s.quarantineEnds(&q); isNew || ended || s.needsAnotherLook(&q) {
 		return s.examine(ctx, o, ended)
 	}
 	s.report.Quarantined += len(o.parts)
@@ -193,7 +194,7 @@ func (s *orphanSweep) examine(ctx context.Context, o *orphan, mayDelete bool) er
 	case c.IsNeeded() || newFiles:
 		return s.adoptSegment(ctx, o, c, newFiles)
 	case mayDelete:
-		return s.deleteOrphan(ctx, o.parts)
+		return s.deleteOrphan(ctx, o.parts, c)
 	}
 	s.report.Quarantined += len(o.parts)
 	q := o.quarantine
@@ -212,8 +213,11 @@ func (s *orphanSweep) adoptSegment(ctx context.Context, o *orphan, c *adopt.Cand
 			return err
 		}
 	}
-	s.keptChanged = true
-	if err := s.adopter.Adopt(ctx, c, newFiles); err != nil {
+	err := s.adopter.Adopt(ctx, c, newFiles)
+	if _, unrecorded := s.o.Meta.Segment(ctx, o.id); err == nil || !o.recorded && unrecorded == nil {
+		s.keptChanged = true
+	}
+	if err != nil {
 		s.report.Quarantined += len(o.parts)
 		return s.notAdopted(ctx, o, err)
 	}
@@ -280,7 +284,7 @@ func (s *orphanSweep) decideUnopened(ctx context.Context, o *orphan, mayDelete b
 	case inherited:
 		return s.keepForeign(ctx, o)
 	case s.isUndecodable(why) && mayDelete:
-		return s.deleteOrphan(ctx, o.parts)
+		return s.deleteOrphan(ctx, o.parts, nil)
 	case fsapi.KindOf(why) == fsapi.NotExist && o.dead: // Collect has deleted it since the listing
 		return nil
 	case !tooFew && adopt.IsPermanent(why):
@@ -310,6 +314,10 @@ func (s *orphanSweep) isInherited(ctx context.Context, o *orphan, why error) (bo
 	if !ambiguous || !adopt.IsPermanent(why) || o.dead || s.o.HadOtherOwner == nil {
 		return false, nil
 	}
+	partsAway := slices.ContainsFunc(s.unlisted, func(id fsapi.DriveID) bool { return o.quarantine.Bytes[id] > 0 })
+	if o.quarantine.Cause != meta.CauseForeign && (o.quarantine.Examined || partsAway) { // it has opened before, or may when they return
+		return false, nil
+	}
 	for _, p := range o.parts {
 		had, known := s.hadOtherOwner[p.Drive]
 		if !known {
@@ -328,7 +336,7 @@ func (s *orphanSweep) isInherited(ctx context.Context, o *orphan, why error) (bo
 
 // keepForeign records that a segment is another store's. Only ReleaseForeign deletes it.
 func (s *orphanSweep) keepForeign(ctx context.Context, o *orphan) error {
-	if s.request.Quarantine == ReleaseForeign {
+	if s.request.Quarantine == ReleaseForeign && !o.discovered {
 		s.unreadable = append(s.unreadable, o.parts)
 	} else {
 		s.report.Quarantined += len(o.parts)
@@ -351,7 +359,7 @@ func (s *orphanSweep) decideDamaged(ctx context.Context, o *orphan, why error) e
 		return s.keepForeign(ctx, o)
 	}
 	old := s.oldEnough(o.parts, s.request.SkipDelay)
-	deleting := s.request.DeleteUnreadable && old || o.quarantined && action.releases()
+	deleting := s.request.DeleteUnreadable && old || o.quarantined && !o.discovered && action.releases()
 	if o.quarantined {
 		// DeleteUnreadable asks to delete what cannot be read, so all that can is saved first.
 		newFiles := !action.releases() && (s.wantsNewFiles(&q) || deleting)
@@ -427,7 +435,7 @@ func (s *orphanSweep) deleteUnreadable(ctx context.Context) error {
 		} else {
 			s.o.Log.Warn("deleting an orphan that cannot be read: nothing in the metadata refers to it", "segment", parts.ID())
 			before := s.report.Deleted
-			err = s.deleteOrphan(ctx, parts)
+			err = s.deleteOrphan(ctx, parts, nil)
 			s.report.Unreadable += s.report.Deleted - before
 		}
 		if err != nil {
@@ -437,8 +445,8 @@ func (s *orphanSweep) deleteUnreadable(ctx context.Context) error {
 	return nil
 }
 
-// deleteOrphan records that a segment is dead, and deletes the parts that were found.
-func (s *orphanSweep) deleteOrphan(ctx context.Context, found adopt.Parts) error {
+// deleteOrphan records that a segment is dead, and deletes the parts that were found. opened is nil if it is unreadable.
+func (s *orphanSweep) deleteOrphan(ctx context.Context, found adopt.Parts, opened *adopt.Candidate) error {
 	if s.adoptOnly {
 		return nil
 	}
@@ -456,6 +464,13 @@ func (s *orphanSweep) deleteOrphan(ctx context.Context, found adopt.Parts) error
 		parts[i] = found[i].PartBlob
 	}
 	out, err := s.deleteDead(ctx, blob.Dead, &fsapi.Segment{ID: found.ID()}, parts)
+	if meta.IsQueued(err) && opened != nil { // a full bucket cannot store the tombstone: see deleteQueued
+		if !slices.ContainsFunc(s.queued, func(d meta.DroppedSegment) bool { return d.ID == found.ID() }) {
+			s.queued = append(s.queued, opened.AsDropped())
+		}
+		s.report.Waiting += len(found)
+		return nil
+	}
 	s.countDeleted(out)
 	if err := errors.Join(err, out.Failed); err != nil {
 		return s.keep(ctx, found, err)

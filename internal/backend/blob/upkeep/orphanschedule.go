@@ -15,6 +15,9 @@ import (
 // Some drives cannot wait for the periodic orphan sweep: after a rewind they may have chunks that files lack, and after a
 // crash or a take-over they have data that status must show. Each is swept as soon as it can be read, on whichever node.
 
+// sweepEveryStarts is half the length of meta.Timeline.Starts.
+const sweepEveryStarts = 16
+
 // sweepDues records which drives need such a sweep. A drive without an entry has not been seen yet. Safe for concurrent use.
 type sweepDues struct {
 	mu  sync.Mutex
@@ -97,7 +100,9 @@ func (gc *collector) dueDrives(ctx context.Context) (list []drive.Info, err erro
 			if err != nil {
 				return nil, err
 			}
-			due = t.Awaits(in.ID) || gc.o.AfterCrash && gc.o.OrphanEvery > 0 && !in.Spindown
+			// Voters and bucket stores cannot tell a crash. They sweep before the timeline forgets the starts that explain its leftovers.
+			manyStarts := len(t.Starts) > 0 && (t.Starts[len(t.Starts)-1].Number+1)%sweepEveryStarts == 0
+			due = t.Awaits(in.ID) || (gc.o.AfterCrash || manyStarts) && gc.o.OrphanEvery > 0 && !in.Spindown
 			gc.dues.set(in.ID, due)
 		}
 		if due {

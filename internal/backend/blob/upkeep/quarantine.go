@@ -175,6 +175,11 @@ func (gc *collector) crashExcess(ctx context.Context, leftovers DriveBytes) Driv
 // FreeCrashLeftovers applies the bound on the leftovers of crashes now, for a write that has no other space. It reports
 // whether it has deleted anything. It lists the drives only if they exceed the bound, and once for the same excess.
 func (f SpaceFreer) FreeCrashLeftovers(ctx context.Context) (freed bool, err error) {
+	if f.gc.o.OrphanEvery > 0 && !f.gc.swept.Swap(true) { // the last crashes' leftovers may have no records yet
+		for _, d := range f.gc.o.Drives.All() {
+			f.gc.SweepSoon(d.Info().ID)
+		}
+	}
 	use, err := f.gc.cachedQuarantine(ctx)
 	i := slices.IndexFunc(use.Groups, func(g QuarantineGroup) bool { return g.Cause == meta.CauseCrash && !g.Until.IsZero() })
 	if err != nil || i < 0 {
@@ -264,4 +269,19 @@ func (gc *collector) quarantineIfHeld(ctx context.Context, s *fsapi.Segment) (he
 	}
 	defer gc.quarantineUse.invalidate()
 	return true, gc.o.Meta.PutQuarantine(ctx, s.ID, q)
+}
+
+// checkSpaceToKeep postpones the rewrite of a segment that will then be quarantined, once the quarantine takes more of one of its
+// drives than is still free. Otherwise a key rotation after a rollback would store the whole volume twice.
+func (gc *collector) checkSpaceToKeep(ctx context.Context, s *fsapi.Segment) error {
+	use, err := gc.QuarantineUse(ctx)
+	if err != nil || !gc.index.kept.Load().has(s.ID) {
+		return err
+	}
+	for _, p := range blob.PartsOf(s.Size, s.Copies...) {
+		if c, err := gc.o.Drives.Capacity(ctx, p.Drive); err == nil && c.Total > 0 && use.BytesOn(p.Drive)+p.Size > c.Avail {
+			return postponedError{fsapi.Errorf(fsapi.Busy, "there is too little space to keep the old data as well. %s", use.Advice())}
+		}
+	}
+	return nil
 }

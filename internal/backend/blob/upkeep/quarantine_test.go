@@ -477,3 +477,66 @@ func TestMarkerOfEarlierRelease(t *testing.T) {
 		t.Errorf("the marker: %v", err)
 	}
 }
+
+// A release applies to what the owner could have seen, not to what a drive brings meanwhile.
+func TestReleaseSparesWhatItDiscovers(t *testing.T) {
+	r, data := newRig(t, 1), random(1, 60_000)
+	r.unrecorded(data)
+	r.rewind(meta.Rewind{})
+	r.gc(upkeep.GCOptions{Quarantine: upkeep.ReleaseForeign})
+	r.wantLostAndFound(data)
+}
+
+func TestOutageDoesNotMakeShardsForeign(t *testing.T) {
+	r := copiesRig(t, "warm:2+1", map[string]int{"warm": 3})
+	r.unrecorded(random(1, 60_000))
+	r.rewind(meta.Rewind{Rollback: true})
+	r.up.SetTakenOver()
+	r.sweep()
+	r.must(r.set.SetState(1, drive.Offline))
+	r.must(r.set.SetState(2, drive.Offline))
+	r.wantBlobsAfterGC(3)
+	r.wantQuarantine(meta.CauseRollback)
+}
+
+func TestQuarantineMakesUpForALaterLoss(t *testing.T) {
+	r, data := newRig(t, 1), random(1, 20_000)
+	r.unrecorded(data)
+	recorded := r.write("a", blob.Segment, data).Segments[0].ID
+	r.open()
+	r.sweep()
+	r.drives[0].Remove(blob.SegmentName(recorded))
+	r.must(r.up.ReexamineQuarantine(t.Context()))
+	r.check()
+}
+
+// Voters and bucket stores do not know that they have crashed. A full drive makes them look.
+func TestFullDriveStartsASweep(t *testing.T) {
+	r := newRig(t, 1)
+	r.startAt(1)
+	r.unrecorded(random(1, 60_000))
+	r.startAt(1)
+	_, err := r.up.Space.FreeCrashLeftovers(t.Context())
+	r.must(err)
+	_, err = r.up.SweepIfDue(t.Context())
+	r.must(err)
+	r.wantQuarantine(meta.CauseCrash)
+}
+
+func TestRotationDuringAHoldLeavesSpace(t *testing.T) {
+	r := keyed(t, 1)
+	r.write("a", blob.Segment, random(1, 60_000))
+	r.write("b", blob.Segment, random(2, 200_000))
+	_, err := r.set.Remove(1)
+	r.must(err)
+	d := sizedDrive{r.drives[0], 1 << 20, new(atomic.Int64)}
+	d.avail.Store(200_000)
+	r.must(r.set.Add(d))
+	r.rewind(meta.Rewind{Rollback: true, Hold: true})
+	r.remove("b")
+	r.wantBlobsAfterGC(2)
+	r.rotate()
+	if err := r.up.Reencrypt(t.Context(), true); err == nil || !strings.Contains(err.Error(), "strake quarantine release") || r.blobs() != 2 {
+		t.Errorf("%d blobs: %v", r.blobs(), err)
+	}
+}

@@ -61,6 +61,22 @@ func (gc *collector) QuarantinedOn(ctx context.Context, id fsapi.DriveID) (left 
 	return left, err
 }
 
+// QuarantineDeadOn does now what GC would do later with the dead segments on a drive that are kept for an undo. Call it
+// before the drive is retired, which takes it out of their records.
+func (gc *collector) QuarantineDeadOn(ctx context.Context, id fsapi.DriveID) error {
+	only := map[fsapi.SegmentID]bool{}
+	err := gc.index.each(ctx, fsapi.SegmentID{}, never, []segmentClass{classDead}, func(s meta.SegmentUse) bool {
+		if hasPartOn(&s.Segment, id) && gc.index.kept.Load().has(s.ID) {
+			only[s.ID] = true
+		}
+		return true
+	})
+	if err == nil && len(only) > 0 {
+		_, err = gc.Collect(ctx, GCOptions{SkipDelay: true, only: only})
+	}
+	return err
+}
+
 // evacuateQuarantine is the last step of a job that empties a drive. It fails if trying again may copy more.
 func (gc *collector) evacuateQuarantine(ctx context.Context, id fsapi.DriveID) (LeftBehind, error) {
 	t, err := gc.o.Meta.Timeline(ctx)
@@ -124,7 +140,9 @@ func (s *orphanSweep) copyOff(ctx context.Context, o *orphan, from fsapi.DriveID
 	var to fsapi.DriveID
 	var err error
 	for i := 0; i < len(parts) && err == nil; i++ {
-		to, err = s.copyPart(ctx, o, &parts[i], s.o.ReplacementOf(from))
+		if to, err = s.copyPart(ctx, o, &parts[i], s.o.ReplacementOf(from)); errors.Is(err, fsapi.NoSpace) {
+			to, err = s.copyPart(ctx, o, &parts[i], 0)
+		}
 	}
 	switch {
 	case ctx.Err() != nil:
@@ -132,7 +150,7 @@ func (s *orphanSweep) copyOff(ctx context.Context, o *orphan, from fsapi.DriveID
 	case fsapi.IsInaccessible(err):
 		s.copyErr, s.report.Unfinished = err, true
 		return nil
-	case err != nil: // it must not keep a failing drive in the store. The owner is told, and each sweep tries again
+	case err != nil: // the owner is told, and each sweep tries again
 		s.o.Log.Warn("quarantined data cannot be copied off a drive", "segment", o.id, "drive", from, "err", err)
 	}
 	q.Bytes, q.CopiedTo = s.bytesOf(o.parts, q.Bytes), map[fsapi.DriveID]fsapi.DriveID{}

@@ -91,3 +91,19 @@ func TestQuarantineThatCannotBeCopied(t *testing.T) {
 		t.Error("a copy on a leaving drive counts")
 	}
 }
+
+// A retired drive is still read for what only it has, such as a file that was deleted after a rollback.
+func TestQuarantineLeavesARetiredDrive(t *testing.T) {
+	r, data := copiesRig(t, "hot:1", map[string]int{"hot": 2}), random(1, 60_000)
+	from := r.write("a", blob.Segment, data).Segments[0].Copies[0].Drives[0]
+	r.rewind(meta.Rewind{Rollback: true, Hold: true})
+	r.remove("a")
+	r.gc(upkeep.GCOptions{})
+	r.must(r.up.QuarantineDeadOn(t.Context(), from))
+	r.must(r.set.SetState(from, drive.Retired))
+	r.must(r.up.UnrecordDeadParts(t.Context(), from))
+	r.mustJob(upkeep.JobRepair, from.String())
+	r.drives[from-1].Clear()
+	r.gc(upkeep.GCOptions{Quarantine: upkeep.RestoreQuarantine})
+	r.wantLostAndFound(data)
+}

@@ -30,6 +30,14 @@ type QuarantineUse struct {
 	HoldUntil time.Time
 }
 
+// BytesOn returns the space that it takes on a drive.
+func (u *QuarantineUse) BytesOn(id fsapi.DriveID) (bytes int64) {
+	for _, g := range u.Groups {
+		bytes += g.Bytes[id]
+	}
+	return bytes
+}
+
 // Advice returns a sentence for the owner of a full store, or "" if the quarantine takes no space and will take none.
 func (u *QuarantineUse) Advice() string {
 	var bytes int64
@@ -55,14 +63,18 @@ func (u *QuarantineUse) isDue(now time.Time) bool {
 
 // quarantineCache spares status a scan of the quarantine records. Safe for concurrent use.
 type quarantineCache struct {
-	valid atomic.Bool
-	mu    sync.Mutex
-	use   QuarantineUse // guarded by mu
-	at    time.Time     // of the scan; guarded by mu
+	valid  atomic.Bool
+	rescan atomic.Bool // a sweep has ended, so the next result must be exact
+	mu     sync.Mutex
+	use    QuarantineUse // guarded by mu
+	at     time.Time     // of the scan; guarded by mu
 }
 
 // quarantineCacheAge bounds how long a follower, which changes nothing itself, shows an old result.
 const quarantineCacheAge = time.Hour
+
+// largeQuarantine is the number of records from which they are scanned at most once a minute while they change.
+const largeQuarantine = 10_000
 
 func (c *quarantineCache) invalidate() { c.valid.Store(false) }
 
@@ -96,12 +108,17 @@ func (gc *collector) cachedQuarantine(ctx context.Context) (QuarantineUse, error
 	c, now := &gc.quarantineUse, gc.o.Clock.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	isLarge := slices.ContainsFunc(c.use.Groups, func(g QuarantineGroup) bool { return g.Segments > largeQuarantine })
+	if !c.rescan.Swap(false) && isLarge && isRecent(now, c.at, time.Minute) {
+		return c.use, nil
+	}
 	if c.valid.Swap(true) && isRecent(now, c.at, quarantineCacheAge) {
 		return c.use, nil
 	}
 	use, err := gc.scanQuarantine(ctx)
 	if c.use, c.at = use, now; err != nil {
 		c.invalidate()
+		c.rescan.Store(true)
 	}
 	return use, err
 }

@@ -358,6 +358,9 @@ func (re *reencryptor) reencryptSegments(ctx context.Context, vol fsapi.VolumeID
 		if err := re.copies.checkMovable(&group[i].Segment, true); err != nil {
 			return err
 		}
+		if err := re.collector.checkSpaceToKeep(ctx, &group[i].Segment); err != nil {
+			return err
+		}
 	}
 	sortByLayout(group)
 	for len(group) > 0 {

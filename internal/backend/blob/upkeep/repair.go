@@ -135,6 +135,11 @@ func (mg *migrator) runRepair(ctx context.Context, t *job.Task) error {
 		}
 		after = fsapi.SegmentID{}
 	}
+	if mg.collector.isLeaving(id) {
+		if _, err := mg.collector.evacuateQuarantine(ctx, id); err != nil {
+			return err
+		}
+	}
 	if n := lost.Load(); n > 0 {
 		return errors.Join(m.jobError(nil, "segments could not be repaired"),
 			fsapi.Errorf(fsapi.Corrupt, "%d segments cannot be read without drive %v: bring it back", n, id))

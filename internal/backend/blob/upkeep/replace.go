@@ -83,9 +83,14 @@ func (mg *migrator) finishReplace(ctx context.Context, t *job.Task, from fsapi.D
 	if err != nil {
 		return err
 	}
+	readable := mg.o.Drives.State(from).Readable()
+	if left.Stuck > 0 && readable {
+		return fsapi.Errorf(fsapi.Precondition, "all data in use is copied, but some quarantined data cannot be read or finds no space: "+
+			"add space, run 'strake quarantine release', or keep the old disk and forget it with 'strake drive remove'")
+	}
 	t.SetNote("everything is copied: the old disk can be removed")
-	if left.Total() > 0 && mg.o.Drives.State(from).Readable() {
-		t.SetNote("all data in use is copied: keep the old disk for its quarantined data")
+	if left.Foreign > 0 && readable {
+		t.SetNote("all data in use is copied: keep the old disk for the data of another store")
 	}
 	return mg.o.OnReplaced(ctx, from)
 }
