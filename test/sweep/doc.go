@@ -5,7 +5,8 @@
 // recover from the kit.
 //
 // CI tries one fault for each kind of file. The flag -all tries every fault on every file after every end, and a nightly run
-// adds pairs of faults. A trial is a subtest, so this repeats some:
+// adds pairs of faults. The flag -nth takes an even sample: use a prime above 5, because a file has five or six faults in a row.
+// A trial is a subtest, so this repeats some:
 //
 //	go test ./test/sweep -all -run 'TestMirror/killed/keyring'
 package sweep

@@ -17,6 +17,7 @@ import (
 var (
 	all  = flag.Bool("all", false, "try every fault on every file, as a nightly run does")
 	turn = flag.Int("turn", -1, "try each kind of file after every end, with a fault that this number selects")
+	nth  = flag.Int("nth", 1, "run only every nth trial, beginning with a random one")
 )
 
 // layout is a way to keep data. Drives and nodes of one kind are alike, so only the first gets faults.
@@ -95,7 +96,8 @@ func sweep(t *testing.T, l layout) {
 			if len(trials) == 0 {
 				t.Fatalf("none of %q is tried", files)
 			}
-			for _, faults := range trials {
+			for n := rand.N(*nth); n < len(trials); n += *nth {
+				faults := trials[n]
 				t.Run(strings.Trim(fmt.Sprint(faults), "[]"), func(t *testing.T) {
 					s.t, s.servers = t, nil
 					(&trial{store: s, faults: faults}).check(how)
