@@ -14,7 +14,7 @@ import (
 
 // TestStartFinishesKilledRecovery kills 'strake recover' between two groups.
 func TestStartFinishesKilledRecovery(t *testing.T) {
-	harness.Slow(t)
+	harness.NightlyOnly(t)
 	t.Parallel()
 	c := newCluster(t, harness.NewNetns(t), "", "full", "full", "full")
 	await := func(n *node, args ...string) {

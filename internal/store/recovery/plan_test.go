@@ -178,3 +178,43 @@ func TestWholeVolumeCopiesCounters(t *testing.T) {
 		to.must(n.Meta.Checker().Check(ctx, 1, func(string, int64) {}, func(p meta.Problem) { t.Error(p.Text) }))
 	})
 }
+
+// The old prefix has lost its metadata, so only the backup has the state before the rollback.
+func TestUndoInBucketFromBackup(t *testing.T) {
+	r, ctx := newStoreRig(t), t.Context()
+	old, backup := t.TempDir(), t.TempDir()
+	r.cfg.Drives, r.cfg.Engine.Kind, r.cfg.Engine.URL = nil, "bucket", "file://"+old
+	take := func(n *store.Store) {
+		r.must(n.Backups.Take(ctx, api.MetaBackup{To: backup}, func(api.MetaBackupEvent) error { return nil }))
+	}
+	r.serve(take)
+	at := time.Now()
+	r.serve(func(n *store.Store) {
+		r.create(n, "late", nil)
+		take(n)
+	})
+	r.must(os.RemoveAll(old + "/meta"))
+	r.cfg.Engine.URL = "file://" + t.TempDir()
+	if out := r.restore(RestoreRequest{From: []string{backup}, At: at}); out.Dropped.Count != 1 {
+		t.Fatalf("the plan drops %v", out.Dropped.Names)
+	}
+	r.restore(RestoreRequest{Undo: true})
+	r.open(func(n *store.Store) { r.inspect(n, "/late", func(*meta.Tx, *meta.Inode) {}) })
+}
+
+// The hold of the restore has ended, another has begun, and the drive that may have lost the content cannot be checked.
+func TestExpiredUndoNeedsConsent(t *testing.T) {
+	r, _ := newLateRig(t)
+	ctx := t.Context()
+	r.must(os.RemoveAll(datadir.Layout{Path: r.cfg.Data.Dir}.Meta()))
+	r.must(Rebuild(ctx, openExisting, r.cfg, RebuildRequest{}, ignoreEvents)) // it makes a file of the segment
+	r.serve(func(*store.Store) {})
+	r.restore(RestoreRequest{At: time.Now()})
+	r.serve(func(n *store.Store) { r.must(n.Meta.RecordRewind(ctx, meta.Rewind{Hold: true})) })
+	r.without(r.cfg.Drives[0], func() {
+		_, err := MetaRestore(ctx, openExisting, r.cfg, RestoreRequest{Undo: true}, ignoreEvents)
+		if !strings.Contains(fmt.Sprint(err), "--accept-loss") {
+			t.Errorf("the undo says %v", err)
+		}
+	})
+}
