@@ -99,6 +99,7 @@ func (r *Replicas) follow(ctx context.Context, req *api.ReplicaCreate) (out api.
 		return out, false, fsapi.Errorf(fsapi.Invalid, "%s is this server: a replica belongs on another one. 'strake clone' copies within a volume", req.Server)
 	}
 	if a.Group == nil {
+		src.id = d.SourceID
 		src.learnVoters(asking)
 		a.Voters = src.access.Voters
 	}

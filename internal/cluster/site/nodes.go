@@ -54,12 +54,31 @@ func (s *source) learnVoters(ctx context.Context) {
 	for i := range c.Nodes {
 		switch n := &c.Nodes[i]; {
 		case n.HTTP != "" && (!needsTLS || strings.HasPrefix(n.HTTP, "https://")):
-			voters[n.Name] = n.HTTP
+			if n.HTTP == s.access.Voters[n.Name] || s.leadsToSource(ctx, n.HTTP) {
+				voters[n.Name] = n.HTTP
+			}
 		case s.access.Voters[n.Name] != "": // a new leader has no URL for a node that is down
 			voters[n.Name] = s.access.Voters[n.Name]
 		}
 	}
 	s.access.Voters = voters
+}
+
+// leadsToSource reports whether a voter's address serves the source, seen from this site. Behind NAT it may be that of an
+// unrelated server, whose refusals would prevent a promotion. Such a server is asked only once.
+func (s *source) leadsToSource(ctx context.Context, at string) bool {
+	if slices.Contains(s.strangers, at) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout/3)
+	defer cancel()
+	node := &source{c: s.access.client(at, s.token), volume: s.volume}
+	defer node.c.CloseIdle()
+	d, err := node.Describe(ctx)
+	if err == nil && d.SourceID != s.id || replica.IsRefusal(err) {
+		s.strangers = append(s.strangers, at)
+	}
+	return err == nil && d.SourceID == s.id
 }
 
 // addresses returns those of --from and of the voters.

@@ -31,10 +31,11 @@ type source struct {
 	volume string
 
 	// These are set for a source at another site.
-	access  sourceAccess
-	token   string
-	id      string    // replica.State.SourceID
-	learned time.Time // when the source was last asked for its voters
+	access    sourceAccess
+	token     string
+	id        string    // replica.State.SourceID
+	learned   time.Time // when the source was last asked for its voters
+	strangers []string  // addresses of voters at which another server answers
 }
 
 var _ replica.Source = (*source)(nil)
