@@ -499,6 +499,9 @@ func (l *Agent) door() *rest.Door {
 func (l *Agent) leaderAddress() (at []string, id string) {
 	if l.replica == nil || l.replica.isLearner() {
 		at = l.roster.leaderFirst(l.member.LeaderAddresses())
+		if leader := l.roster.leader(); slices.Contains(at, leader.Address) { // a change of the other voters must not cut its connections
+			return at, fmt.Sprint(l.term.Load(), " ", leader.Address)
+		}
 		return at, fmt.Sprint(l.term.Load(), at)
 	}
 	leader := l.replica.leader()
