@@ -198,11 +198,11 @@ func (a *Admin) decommission(ctx context.Context, m member.Member) (out api.Clus
 	var left []string
 	var bytes int64
 	for _, rec := range a.drives.OnNode(m.Name) {
-		held, size, err := a.upkeep.CountSegmentsOn(ctx, rec.ID)
+		held, size, err := a.leftToMove(ctx, rec.ID)
 		if err != nil {
 			return out, err
 		}
-		if held == 0 && a.drives.Wanted(rec) == drive.Draining {
+		if !held && a.drives.Wanted(rec) == drive.Draining {
 			continue
 		}
 		if !a.drives.Wanted(rec).Leaving() {
@@ -210,12 +210,12 @@ func (a *Admin) decommission(ctx context.Context, m member.Member) (out api.Clus
 				return out, err
 			}
 		}
-		if held == 0 { // data may have arrived before the drive began to drain
-			if held, size, err = a.upkeep.CountSegmentsOn(ctx, rec.ID); err != nil {
+		if !held { // data may have arrived before the drive began to drain
+			if held, size, err = a.leftToMove(ctx, rec.ID); err != nil {
 				return out, err
 			}
 		}
-		if held > 0 {
+		if held {
 			text := rec.Name
 			if why := a.o.Drives.LastFailure(ctx, rec.ID); why != "" {
 				text += " (" + why + ")"
@@ -372,4 +372,15 @@ func (a *Admin) checkLoss(ctx context.Context, m member.Member, ids []fsapi.Driv
 // onlyOnNode returns a function that visits the segments which cannot be read without the drives of a node.
 func (a *Admin) onlyOnNode(ctx context.Context, drives []fsapi.DriveID) func(func(meta.SegmentUse) bool) error {
 	return func(fn func(meta.SegmentUse) bool) error { return a.upkeep.EachLostWithoutAll(ctx, drives, fn) }
+}
+
+// leftToMove reports whether a drive has data that must move before its node leaves, and how many bytes. That includes
+// quarantined data while the drive is open (D32).
+func (a *Admin) leftToMove(ctx context.Context, id fsapi.DriveID) (held bool, bytes int64, err error) {
+	segments, bytes, err := a.upkeep.CountSegmentsOn(ctx, id)
+	if err != nil || a.drives.OpenError(id) != nil || !a.drives.Set.State(id).Readable() {
+		return segments > 0, bytes, err
+	}
+	quarantined, err := a.upkeep.QuarantinedOn(ctx, id)
+	return segments > 0 || quarantined.Pending > 0, bytes + quarantined.Pending, err
 }

@@ -210,6 +210,11 @@ func (a *Admin) localAdminStateNote(ctx context.Context, m member.Member) (note 
 		}
 		return text, false
 	}
+	for _, rec := range a.ns.drivesOf(m) {
+		if left, err := a.upkeep.QuarantinedOn(ctx, rec.ID); err == nil && left.Pending > 0 && a.drives.Set.State(rec.ID) == drive.Draining {
+			return fmt.Sprintf("leave it on: Strake copies %s of quarantined data from %s to other nodes", units.FormatSize(left.Pending), rec.Name), false
+		}
+	}
 	if left, need := a.ns.VotesWithout(func(o member.Member) bool { return o.NodeID == m.NodeID }); left < need {
 		return fmt.Sprintf("nothing is on it, but leave it on: without it %d of the voters are in sync, and %d must be", left, need), false
 	} else if left == need && need > 1 && a.ns.isVoter(m.NodeID) {
