@@ -48,10 +48,10 @@ type carrying struct {
 
 // carry copies into s what it keeps of r.present.
 func (r *rebuild) carry(ctx context.Context, s *staged, what carrying) error {
-	if err := r.keepMovedVolumes(ctx, s); err != nil {
+	if err := r.keepRoutes(ctx, s, !what.since.IsZero()); err != nil {
 		return err
 	}
-	if err := r.warnOfRoles(ctx, s); err != nil {
+	if err := r.keepMovedVolumes(ctx, s); err != nil {
 		return err
 	}
 	s.ownSegments = map[fsapi.SegmentID]bool{}
@@ -70,6 +70,9 @@ func (r *rebuild) carry(ctx context.Context, s *staged, what carrying) error {
 		return err
 	}
 	s.keptAccess = !r.present.truncated
+	if err := r.keepSiteRoles(ctx, s); err != nil {
+		return err
+	}
 	if s.carried = what.locations; s.carried {
 		if err := c.Locations(ctx); err != nil {
 			return err
@@ -110,42 +113,6 @@ func (r *rebuild) quarantineShared(ctx context.Context, s *staged) error {
 	for _, id := range shared {
 		if err := s.meta.PutQuarantine(ctx, id, q); err != nil {
 			return err
-		}
-	}
-	return nil
-}
-
-// warnOfRoles warns of restored volumes that have since become the replica of another site, or moved to another group.
-func (r *rebuild) warnOfRoles(ctx context.Context, s *staged) error {
-	elsewhere := map[string]bool{}
-	err := r.present.meta.Settings(ctx, "volume.elsewhere.", func(_ string, value []byte) bool {
-		var route struct{ Name string }
-		if json.Unmarshal(value, &route) == nil {
-			elsewhere[route.Name] = true
-		}
-		return true
-	})
-	if err != nil {
-		return err
-	}
-	restored, err := s.meta.Volumes(ctx)
-	if err != nil {
-		return err
-	}
-	for _, v := range restored {
-		follows, err := hasSetting(ctx, r.present.meta, fmt.Sprint("replica/", v.ID))
-		if err != nil {
-			return err
-		}
-		followed, err := hasSetting(ctx, s.meta, fmt.Sprint("replica/", v.ID))
-		switch {
-		case err != nil:
-			return err
-		case v.Deleting:
-		case follows && !followed:
-			s.Warnings = append(s.Warnings, "volume "+v.Name+" has become a replica since, and is writable again: keep clients off it while the other site is in use")
-		case elsewhere[v.Name]:
-			s.Warnings = append(s.Warnings, "volume "+v.Name+" has moved to another metadata group since, which has its content: choose a time after the move")
 		}
 	}
 	return nil
