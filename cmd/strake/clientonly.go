@@ -34,6 +34,8 @@ func (c *initCmd) Run(*globals) error           { return needsServerBuild("init"
 func (c *clusterJoinCmd) Run(*globals) error    { return needsServerBuild("cluster join") }
 func (c *clusterRecoverCmd) Run(*globals) error { return needsServerBuild("cluster recover") }
 
+func (c *clusterSalvageCmd) Run(*globals) error { return needsServerBuild("cluster salvage") }
+
 func (c *recoverCmd) Run(*globals) error     { return needsServerBuild("recover") }
 func (c *extractCmd) Run(*globals) error     { return needsServerBuild("extract") }
 func (c *keyUnlockCmd) Run(*globals) error   { return needsServerBuild("key unlock") }

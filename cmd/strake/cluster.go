@@ -34,6 +34,7 @@ type clusterCmd struct {
 	Find     clusterFindCmd     `cmd:"" help:"On any node, after addresses have changed: tell the nodes where they run now, if they do not find each other. Exits with 1 if no node answers at an address."`
 	Recover  clusterRecoverCmd  `cmd:"" help:"On a voter, after a majority of the voters is lost permanently: show its state, or continue with it alone."`
 	Adopt    clusterAdoptCmd    `cmd:"" help:"On a node, when status reports two histories of the metadata: follow the other one. A voter keeps its own metadata in before/."`
+	Salvage  clusterSalvageCmd  `cmd:"" help:"Make a backup of the metadata that a former voter has kept in before/, for 'meta restore'."`
 	Group    clusterGroupCmd    `cmd:"" help:"Manage metadata groups, which are sets of volumes with a leader of their own."`
 	Leave    clusterLeaveCmd    `cmd:"" help:"On a node: move the data on its drives to other nodes, then leave the cluster."`
 	Remove   clusterRemoveCmd   `cmd:"" help:"Remove a node that is dead or no longer trusted."`
@@ -264,7 +265,15 @@ func (c *clusterLearnersCmd) Run(g *globals) error {
 type clusterRecoverCmd struct {
 	inGroup
 	configFlags
-	Alone bool `help:"Continue with this node alone, in each metadata group that has lost its majority. Changes that only the lost nodes had are lost, and those nodes must never run again."`
+	Alone      bool `help:"Continue with this node alone, in each metadata group that has lost its majority. Changes that only the lost nodes had are lost, and those nodes must never run again."`
+	ServerGone bool `help:"The other voters are destroyed or switched off: wait 25 seconds for a sign of them in a bucket, instead of up to 6 minutes."`
+}
+
+type clusterSalvageCmd struct {
+	inGroup
+	configFlags
+	Dir string `arg:"" type:"path" help:"The directory before/ or before-TIME/, in the data directory or below its groups/N/."`
+	To  string `required:"" help:"Where to write the backup: an empty directory, or the URL of a bucket." placeholder:"DIR|URL"`
 }
 
 type clusterMoveCmd struct {

@@ -10,9 +10,13 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/agent"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/store/datadir"
+	"github.com/strakefs/strake/internal/store/recovery"
 )
 
 func (c *clusterJoinCmd) Run(g *globals) error {
@@ -35,6 +39,26 @@ func (c *clusterJoinCmd) Run(g *globals) error {
 	return g.out.done(v, "this machine is node %s now. Start its server with: %s", v.Node, c.startCommand(&cfg))
 }
 
+func (c *clusterSalvageCmd) Run(g *globals) error {
+	cfg, err := c.loadGroup(g)
+	if err != nil {
+		return err
+	}
+	paths := absolute([]string{c.Dir, c.To})
+	dir, to := datadir.Layout{Path: paths[0]}, paths[1]
+	if cfg.Group != 0 {
+		if to, err = agent.GroupPlace(to, cfg.Group); err != nil {
+			return err
+		}
+	}
+	last, err := recovery.BackUpRetired(g.ctx, cfg, dir, agent.RetiredLog{Dir: dir}, to)
+	if err != nil {
+		return err
+	}
+	return g.out.done(api.MetaBackedUp{Location: to, AsOf: last}, "the metadata as of %s is in %s, from where 'strake meta restore --from' restores it",
+		last.Format(time.RFC3339), c.To)
+}
+
 // Run inspects each metadata group on a stopped voter. With --alone it makes this node the only voter of the
 // groups that have lost their majority. A failure in one additional group does not stop the others.
 func (c *clusterRecoverCmd) Run(g *globals) error {
@@ -46,7 +70,7 @@ func (c *clusterRecoverCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	v, err := survivors.Recover(cfg, c.Alone)
+	v, err := c.recoverGroup(g, survivors, cfg)
 	if err != nil {
 		return err
 	}
@@ -58,7 +82,7 @@ func (c *clusterRecoverCmd) Run(g *globals) error {
 		var part agent.Remains
 		in, err := groupConfig(cfg, number)
 		if err == nil {
-			part, err = survivors.Recover(in, c.Alone)
+			part, err = c.recoverGroup(g, survivors, in)
 		}
 		if err != nil {
 			failed = errors.Join(failed,
@@ -71,6 +95,13 @@ func (c *clusterRecoverCmd) Run(g *globals) error {
 		return fsapi.Errorf(fsapi.Invalid, "%s: run this command on a voter that has drives", v.Refused)
 	}
 	return errors.Join(failed, c.report(g, survivors, &v))
+}
+
+func (c *clusterRecoverCmd) recoverGroup(g *globals, survivors *agent.Survivors, cfg config.Config) (agent.Remains, error) {
+	return survivors.Recover(cfg, c.Alone, func(v *agent.StoppedVoter) error {
+		gone := c.ServerGone || g.askedCluster(survivors, cfg.Group)
+		return recovery.RefuseLivingLeader(g.ctx, cfg, v, gone, func(text string) { fmt.Fprintln(os.Stderr, "strake:", text) })
+	})
 }
 
 // report prints for each group what was done or what the user should do next. With --alone it fails if a group

@@ -96,6 +96,7 @@ var examples = map[string][]string{
 	},
 	"cluster recover":          {"", "--alone"},
 	"cluster move":             {"nas2"},
+	"cluster salvage":          {"/var/lib/strake/before --to /mnt/usb/salvaged"},
 	"cluster adopt":            {"original", "3f9c2a71d04be856 --anyway"},
 	"cluster find":             {"192.168.1.11 192.168.1.12 192.168.1.13"},
 	"cluster leave":            {""},

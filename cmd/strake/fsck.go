@@ -23,6 +23,7 @@ type fsckCmd struct {
 	Drive      []string `help:"With --rebuild: a drive to read, the path of its directory or the URL of its bucket; may be given several times (default: those inside the data directory and in the configuration, or else those on the mounted disks)." aliases:"from" placeholder:"DIR|URL" sep:"none"`
 	AcceptLoss bool     `help:"Go on from the last consistent state if the metadata journal has a gap, and save later files in /lost+found. For a store in a bucket, or with --rebuild."`
 	DryRun     bool     `help:"With --accept-loss, for a store in a bucket: show what would be lost, and change nothing."`
+	ServerGone bool     `help:"With --rebuild: the old server is destroyed or switched off: wait 25 seconds for a sign of it in a bucket, instead of up to 6 minutes."`
 	Online     bool     `help:"Ask the running server instead of opening the data directory."`
 }
 

@@ -20,6 +20,7 @@ func (c *fsckCmd) runOffline(g *globals, v *checkPrinter) error {
 		r := restorer{g: g}
 		return r.run(c.configFlags, origins{drives: c.Drive}, func(cfg config.Config, from origins) error {
 			req := recovery.RebuildRequest{From: from.drives, Deep: c.Deep, AcceptLoss: c.AcceptLoss, Ask: passwordPrompt(), Notify: note, Vet: r.vet()}
+			req.ServerGone = c.ServerGone || g.askedCluster(&r.survivors, cfg.Group)
 			req.Undoable = func() { note(c.undoAdvice(g, cfg.Group)) }
 			return v.end(recovery.Rebuild(g.ctx, daemon.OpenOffline, cfg, req, v.event))
 		})

@@ -159,7 +159,7 @@ func (c *metaRestoreCmd) Run(g *globals) error {
 	}
 	r := restorer{g: g, dryRun: c.DryRun, inPlace: c.goesBack()}
 	return r.run(c.configFlags, origins{c.From, c.Drive}, func(cfg config.Config, from origins) error {
-		return c.restore(g, r.vet(), cfg, from)
+		return c.restore(g, &r, cfg, from)
 	})
 }
 
@@ -179,12 +179,13 @@ func withVoter(cfg config.Config, req *recovery.RestoreRequest) error {
 }
 
 // restore restores one group, and prints the result.
-func (c *metaRestoreCmd) restore(g *globals, vet recovery.Vet, cfg config.Config, from origins) error {
+func (c *metaRestoreCmd) restore(g *globals, by *restorer, cfg config.Config, from origins) error {
 	v := &checkPrinter{g: g, bar: newProgress(g)}
 	defer v.bar.clear()
 	req := recovery.RestoreRequest{
 		At: c.At.Time, Undo: c.Undo, From: from.backups, Drives: from.drives, DryRun: c.DryRun,
-		LoseRetained: c.LoseRetained, AcceptLoss: c.AcceptLoss, Ask: passwordPrompt(), Vet: vet,
+		LoseRetained: c.LoseRetained, AcceptLoss: c.AcceptLoss, Ask: passwordPrompt(), Vet: by.vet(),
+		ServerGone: c.ServerGone || g.askedCluster(&by.survivors, cfg.Group),
 	}
 	if c.goesBack() {
 		if err := withVoter(cfg, &req); err != nil && c.DryRun && len(from.backups) > 0 {

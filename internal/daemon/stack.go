@@ -171,10 +171,10 @@ func (s *stack) start(ctx context.Context) error {
 	}
 	st.Run(ctx, "groups", s.groups.Run)
 	st.OnClose(st.Backups.ClosePlaces)
-	for _, where := range st.Config.Backup.To {
-		st.Run(ctx, "backup to "+where, func(ctx context.Context) error { return st.Backups.KeepOpen(ctx, where) })
-	}
 	writing, fenced := context.WithCancel(ctx) // ends when another server takes the store over
+	for _, where := range st.Config.Backup.To {
+		st.Run(writing, "backup to "+where, func(ctx context.Context) error { return st.Backups.KeepOpen(ctx, where) })
+	}
 	st.Run(ctx, "log flush", func(ctx context.Context) error { defer fenced(); st.FlushLog(ctx); return nil })
 	for _, loop := range st.WriterLoops() {
 		st.Run(writing, loop.Name, loop.Run)

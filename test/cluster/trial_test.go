@@ -52,7 +52,7 @@ func (m *machine) hide(dirs ...string) {
 }
 
 // trial restores a backup on a spare machine whose cable is unplugged, and then plugs it in.
-func (n *network) trial(backup, password string, nodes []*machine) *machine {
+func (n *network) trial(backup, password string, nodes []*machine, buckets ...string) *machine {
 	n.t.Helper()
 	var disks []string
 	for _, m := range nodes {
@@ -60,8 +60,9 @@ func (n *network) trial(backup, password string, nodes []*machine) *machine {
 	}
 	spare := n.machine()
 	spare.ns.IP("link set eth0 down")
-	spare.hide(disks...)
+	spare.hide(append(buckets, disks...)...)
 	spare.restoreWith(password, "meta", "restore", "--from", backup)
+	spare.hide(disks...)
 	spare.ns.IP("link set eth0 up")
 	return spare
 }
@@ -143,8 +144,8 @@ func TestTrialBesideVoters(t *testing.T) {
 	spare.holds("/old", file)
 }
 
-// TestTrialBesideOneVoter: a copy that first appears while the only voter is down gets neither the storage node nor
-// the bucket, which it reaches all the time.
+// TestTrialBesideOneVoter: a copy that first appears while the only voter is down does not get the storage node. Nor
+// does it get the bucket, which it reaches later, even while that voter restarts.
 func TestTrialBesideOneVoter(t *testing.T) {
 	n := newNetwork(t)
 	leader, two, bucket := n.machine(), n.machine(), t.TempDir()
@@ -155,7 +156,8 @@ func TestTrialBesideOneVoter(t *testing.T) {
 	leader.drives(3)
 	leader.run("policy", "set", "/", "copies=hot:2")
 	backup, password := leader.backUp()
-	spare := n.trial(backup, password, []*machine{leader, two})
+	spare := n.trial(backup, password, []*machine{leader, two}, bucket)
+	spare.hide(leader.data, two.data, bucket)
 
 	leader.stop()
 	spare.start()
@@ -165,8 +167,13 @@ func TestTrialBesideOneVoter(t *testing.T) {
 	spare.otherHistory()
 
 	spare.stop()
+	spare.hide(leader.data, two.data)
 	spare.start()
-	spare.prints("has served meanwhile", "drive", "show", "cloud")
+	spare.prints("Drive cloud has newer metadata", "status")
+	leader.stop()
+	spare.stop()
+	spare.start()
+	leader.start()
 	leader.run("put", n.file(1<<20), "/file")
 	leader.drives(3)
 	leader.whole()

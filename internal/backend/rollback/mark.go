@@ -77,6 +77,20 @@ func markOf(s ditto.State) (Mark, error) {
 	return Mark{}, s.Err
 }
 
+// WriteMark replaces the mark of a place that has no Record. A Tracker writes those of drives.
+func WriteMark(ctx context.Context, d drive.Drive, m Mark) error {
+	return writeMark(ctx, d, markName, m)
+}
+
+// ReadKnock returns the content of KnockName, or "" if there is none.
+func ReadKnock(ctx context.Context, d drive.Drive) (string, error) {
+	text, err := drive.SmallBlobs(ctx, d, maxBytes).Read(KnockName)
+	if ditto.Missing(err) {
+		return "", nil
+	}
+	return string(text), err
+}
+
 // writeMark writes one copy of a mark.
 func writeMark(ctx context.Context, d drive.Drive, name string, m Mark) error {
 	m.Form = formatVersion

@@ -26,6 +26,7 @@ type Process struct {
 	Start     string `json:"start,omitempty"`
 	Dir       string `json:"dir,omitempty"`
 	Machine   string `json:"machine,omitempty"`
+	Voter     bool   `json:"voter,omitempty"`
 }
 
 // Self describes this process. dir is the osfs.FileID of the data directory's lock file, which the caller must hold.
@@ -85,16 +86,23 @@ func (p Process) Runs(other Process) (runs, known bool) {
 	return false, errors.Is(err, os.ErrProcessDone)
 }
 
+// replaces reports whether p runs on the hardware of other, in its data directory or after a reboot.
+func (p Process) replaces(other Process) bool {
+	sameDir := p.Dir != "" && p.Dir == other.Dir
+	rebooted := p.Boot != "" && other.Boot != "" && p.Boot != other.Boot
+	return p.Machine != "" && p.Machine == other.Machine && (sameDir || rebooted)
+}
+
 // Answered reports whether the server that wrote the mark m is still running. The caller must have just
 // overwritten KnockName on d. A running server reads that blob at the interval poll, and responds by advancing
 // the generation. Any other update of the mark, such as announceIdle's, also counts.
 //
-// Answered gives up after 2.5 intervals plus m.IdlePoll. It omits m.IdlePoll if p has the same hardware and
-// data directory as that server, as after a power cut.
+// Answered gives up after 2.5 intervals plus m.IdlePoll. It omits m.IdlePoll if p has taken the place of that
+// server on the same hardware, as after a power cut.
 func (p Process) Answered(ctx context.Context, c clock.Clock, d drive.Drive, m Mark, poll time.Duration) (bool, error) {
 	quick := poll * 5 / 2
 	limit := quick + m.IdlePoll
-	if p.Machine != "" && p.Machine == m.Process.Machine && p.Dir != "" && p.Dir == m.Process.Dir {
+	if p.replaces(m.Process) {
 		limit = quick
 	}
 	for waited, pause := time.Duration(0), poll/10; waited < limit; waited += pause {

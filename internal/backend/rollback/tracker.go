@@ -270,10 +270,10 @@ func (t *Tracker) stepAndUnlock(ctx context.Context, d *Tracked, advance bool) {
 // the mark is current. REQUIRES d.lock.
 func (t *Tracker) step(ctx context.Context, d *Tracked, advance bool) (Age, error) {
 	if d.Shared {
-		knock, err := drive.SmallBlobs(ctx, d.Drive, maxBytes).Read(KnockName)
-		d.knockOK = err == nil || ditto.Missing(err)
-		if d.knockOK && string(knock) != d.knock {
-			d.knock = string(knock)
+		knock, err := ReadKnock(ctx, d.Drive)
+		d.knockOK = err == nil
+		if d.knockOK && knock != d.knock {
+			d.knock = knock
 			d.due, advance = true, true
 		}
 	}

@@ -138,6 +138,9 @@ func (p *driveDirs) probe(i int) {
 		return
 	}
 	o := offerOf(&p.list[i])
+	p.mu.Lock()
+	last := p.offers[i]
+	p.mu.Unlock()
 	id, err := p.identify(&o)
 	if err == nil && p.found != nil {
 		p.found(o.Path)
@@ -147,6 +150,9 @@ func (p *driveDirs) probe(i int) {
 	} else {
 		o.FS, o.Disk = device.Recent(o.Path)
 		o.ID, o.Health = id, device.HealthOf(o.Disk)
+		if o.Shared = last.Shared; o.FS != last.FS { // this reads the mount table
+			o.Shared = device.Shared(o.Path)
+		}
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

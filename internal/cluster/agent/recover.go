@@ -172,8 +172,8 @@ func (s *Survivors) Best(number uint32, index uint64) (name string) {
 
 // Recover describes this stopped node's log of the group cfg.Group. With alone, it also makes the node the only
 // voter in a new history, unless the result is Healthy or Refused. It returns fsapi.Busy if the node's server is
-// running.
-func (s *Survivors) Recover(cfg config.Config, alone bool) (out Remains, err error) {
+// running. vet may refuse the change; it is called with the data directory locked.
+func (s *Survivors) Recover(cfg config.Config, alone bool, vet func(*StoppedVoter) error) (out Remains, err error) {
 	out = Remains{Node: s.self, Group: cfg.Group, Quorum: s.Quorum(cfg.Group)}
 	log, err := telemetry.NewLogger(os.Stderr, cfg.Log.Level, cfg.Log.Format)
 	if err != nil {
@@ -213,6 +213,9 @@ func (s *Survivors) Recover(cfg config.Config, alone bool) (out Remains, err err
 	case s.Best(cfg.Group, r.Index) != "":
 		out.Refused = "node " + s.self + " lacks changes that another voter has"
 	case alone:
+		if err := vet(&StoppedVoter{member: l.member, raft: l.replica.options()}); err != nil {
+			return out, err
+		}
 		next := history.Begin(history.NewID(), cfg.Group, l.replica.state.Term(), s.census)
 		next.Founder, next.Origin = l.member.NodeID, l.replica.state.Member(l.member.NodeID).Address
 		next.Consulted = s.census.Nodes()
@@ -244,6 +247,10 @@ func recordForkPoint(ctx context.Context, m *meta.Store, end checkpoint.Position
 	}
 	// Hold: the lost voters may return with their logs, which still need the segments that this one deletes.
 	if err := m.RecordRewind(ctx, meta.Rewind{Hold: true}); err != nil {
+		return err
+	}
+	// 'meta restore --undo' would otherwise go back to before an earlier restore, and take this hold for that one's.
+	if err := m.DeleteSetting(ctx, "restore.undo"); err != nil {
 		return err
 	}
 	return drives.RecordRecovery(ctx, m, rollback.Recovery{Head: end, Time: now.UTC()})

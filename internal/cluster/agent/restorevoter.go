@@ -8,6 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv/raft"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
@@ -52,4 +53,17 @@ func (v *StoppedVoter) Lead(ctx context.Context, m *meta.Store, storeKey []byte)
 		return err
 	}
 	return t.SetLeader(ctx, v.member.NodeID)
+}
+
+// RetiredLog implements recovery.RetiredLog for a directory that forgetMetadata has filled.
+type RetiredLog struct{ Dir datadir.Layout }
+
+// Export implements recovery.RetiredLog.
+func (l RetiredLog) Export(base func(kv.StoreReader) error, apply func(kv.Batch) error) (kv.Position, error) {
+	return raft.Export(raft.Options{FS: l.Dir.FS(), Dir: l.Dir.Raft(), Clock: clock.Real, Log: slog.New(slog.DiscardHandler)}, base, apply)
+}
+
+// Keyring implements recovery.RetiredLog.
+func (RetiredLog) Keyring(ctx context.Context, m *meta.Store) ([]byte, error) {
+	return (&loggedKeyring{records: m}).load(ctx)
 }

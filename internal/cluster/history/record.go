@@ -47,6 +47,7 @@ func (r *record) leave(to *member.Lineage) *record {
 func (r *record) learn(l *member.Lineage, term uint64, revoked []member.Revocation) {
 	if !r.Lineage.Is(l.History) || l.ID != "" {
 		r.Lineage.History = l.History
+		r.Lineage.Isolated, r.Lineage.Moved, r.Lineage.Settled = l.Isolated, l.Moved, l.Settled
 	}
 	r.Lineage.Former, r.Lineage.Rivals = r.Lineage.Former.With(l.Former...), r.Lineage.Rivals.With(l.Rivals...)
 	r.Era = max(r.Era, member.EraOf(term))

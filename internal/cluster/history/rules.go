@@ -47,7 +47,8 @@ func (e *evidence) gather(group uint32, peers []member.Member, answers []locate.
 		if m.Voter {
 			voters[m.NodeID] = true
 		}
-		runsOther, isFounder := m.Address == callerAt, true
+		// A call alone proves little: a trial in a container on a member's machine calls from that member's address.
+		runsOther, isFounder := m.Address == callerAt && !e.other.Unproven(), true
 		if i := slices.IndexFunc(answers, func(a locate.Answer) bool { return a.Asked.Address == m.Address }); i >= 0 {
 			a := &answers[i]
 			h := a.Groups[group]
@@ -65,11 +66,15 @@ func (e *evidence) gather(group uint32, peers []member.Member, answers []locate.
 				e.rival = e.rival || theirs.Rivals.Has(e.other.History)
 			}
 		}
+		isRecoveredMachine := isFounder || e.other.Founder == 0
+		if isRecoveredMachine && e.other.Unproven() && e.other.Moved {
+			continue // it began elsewhere, and may have got this address by chance, as from DHCP after a power cut
+		}
 		if runsOther && m.Voter {
 			taken[m.NodeID] = true
 		}
 		e.foothold = e.foothold || runsOther
-		if runsOther && (isFounder || e.other.Founder == 0) {
+		if runsOther && isRecoveredMachine {
 			e.inPlace = true
 			e.behind = e.behind || isFounder && slices.Contains(e.outlived, m.NodeID)
 		}
@@ -104,7 +109,8 @@ func (e *evidence) objection() error {
 		return errors.New("the node from which that one was copied still runs")
 	case wentOnWithoutIt && !e.led:
 		// These are old voters that return. The cluster's own machines have gone on without them, and they must
-		// not begin to serve as a second cluster.
+		// not begin to serve as a second cluster. This is the only case in which a majority gives way: it has not
+		// served yet, and the recovery was made in the place of one of its members.
 		return nil
 	case e.hasQuorum():
 		return errors.New("a majority of its own voters runs")
@@ -125,6 +131,36 @@ func awaitSilence(silence, grace time.Duration) error {
 		return nil
 	}
 	return fmt.Errorf("its own voters may be restarting, and it waits %v for them", grace)
+}
+
+// LegacyWait decides for the nodes of releases up to 0.24.0, which would obey any leader, whether an unproven history
+// may call them. The zero value is ready. Not safe for concurrent use.
+type LegacyWait struct {
+	since time.Time // from when all surveys have found such nodes without a leader; zero: the last did not
+}
+
+// Over takes the answers to a survey by the leader of own. It reports whether such nodes answer, have no leader or
+// quorum, and would by now follow own under the rules of objection.
+func (w *LegacyWait) Over(group uint32, own *member.Lineage, answers []locate.Answer, now time.Time) bool {
+	_, served := Living(group, own.History, answers)
+	found, inPlace := false, false
+	for i := range answers {
+		a := &answers[i]
+		if h := a.Groups[group]; h.Lineage == nil {
+			found = true
+			served = served || h.Term != 0 && !a.HasLog(group) // that is the term of a recent heartbeat
+		} else if h.Lineage.Is(own.History) && a.Asked.Address == own.Origin {
+			inPlace = !own.Moved
+		}
+	}
+	if !found || served || own.Contested() {
+		w.since = time.Time{}
+		return false
+	}
+	if w.since.IsZero() {
+		w.since = now
+	}
+	return inPlace || now.Sub(w.since) >= isolatedGrace
 }
 
 // Living returns a history of group other than own whose voters have a quorum and have had a leader.

@@ -16,7 +16,6 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
-	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
@@ -24,8 +23,6 @@ import (
 
 // surveyInterval is how often a leader with unreachable nodes asks which history they follow.
 const surveyInterval = 5 * time.Second
-
-var _ drives.TakeOverGuard = (*Nodes)(nil)
 
 // beginFirstTerm begins this leader's term, in a new history if its metadata was recovered. was is the leader's entry
 // as the metadata had it.
@@ -40,6 +37,11 @@ func (ns *Nodes) beginFirstTerm(ctx context.Context, was member.Member) (err err
 	}
 	if err != nil {
 		return err
+	}
+	if l := ns.Table.Lineage(); l.Unproven() && !ns.o.Part.Offline() {
+		if err := ns.Table.NoteAddresses(ctx, ns.addresses()); err != nil {
+			return err
+		}
 	}
 	if err := ns.BeginTerm(ctx, 0); err != nil {
 		return err
@@ -121,11 +123,16 @@ func (ns *Nodes) yieldToRecovery(ctx context.Context) error {
 // watchHistories looks for other histories until ctx ends. Their nodes refuse this leader's heartbeats, and so are
 // among the unreachable ones.
 func (ns *Nodes) watchHistories(ctx context.Context) {
+	var legacy history.LegacyWait
 	for {
 		var err error
 		switch l := ns.Table.Lineage(); {
 		case len(ns.unreachable()) > 0 || ns.others.Load() != nil:
-			err = ns.noteAnswers(ctx, ns.survey(ctx))
+			answers := ns.survey(ctx)
+			err = ns.noteAnswers(ctx, answers)
+			if l = ns.Table.Lineage(); err == nil && l.Unproven() && legacy.Over(ns.n.Config.Group, &l, answers, time.Now()) {
+				err = ns.Table.Settle(ctx)
+			}
 		case l.MayBeTrial() && len(ns.Table.Members()) > 1 && !slices.ContainsFunc(ns.Peers(), func(p *Peer) bool { return !p.Answers() }):
 			err = ns.Table.Settle(ctx)
 		}
@@ -207,29 +214,6 @@ func (ns *Nodes) revoke(ctx context.Context, list []member.Revocation) error {
 	return nil
 }
 
-// CheckTakeOver implements drives.TakeOverGuard. It asks the nodes again, because the drive may have become reachable
-// at the same moment as they did.
-func (ns *Nodes) CheckTakeOver(ctx context.Context, drive string, fromBackup bool) error {
-	if ns.Table.Identity() == nil {
-		return nil
-	}
-	if err := ns.noteAnswers(ctx, ns.survey(ctx)); err != nil {
-		return err
-	}
-	l, why := ns.Table.Lineage(), ""
-	noNodeFollows := len(ns.Peers()) > 0 && !slices.ContainsFunc(ns.Peers(), (*Peer).Answers)
-	switch {
-	case l.Contested():
-		why = "has served meanwhile"
-	case l.MayBeTrial() && fromBackup && noNodeFollows: // idle voters leave no sign of life in a bucket
-		why = "may run where this machine cannot reach it"
-	default:
-		return ctx.Err()
-	}
-	return fsapi.Errorf(fsapi.Busy, "drive %s is left to the cluster from which this metadata was recovered, since that %s. "+
-		"If it is gone for good, run %s", drive, why, shell.Inline("strake drive set %s --take-over", drive))
-}
-
 // historyProblems reports each other history that nodes follow, or whose leader calls them.
 func (ns *Nodes) historyProblems() (out []problem.Problem) {
 	others := ns.otherHistories()
@@ -272,6 +256,11 @@ func (ns *Nodes) historyProblems() (out []problem.Problem) {
 
 // adoptHistory implements 'strake cluster adopt' on a node that leads.
 func (a *Admin) adoptHistory(ctx context.Context, req api.ClusterAdopt) (api.ClusterChanged, error) {
+	if own := a.ns.Table.Lineage(); own.String() == req.History && own.MayBeTrial() { // nodes up to 0.24.0 lack this command
+		if err := a.ns.Table.Settle(ctx); err != nil {
+			return api.ClusterChanged{}, err
+		}
+	}
 	out, err := a.ns.history.Adopt(ctx, req, a.ns.otherHistories())
 	if err == nil && a.term == nil && a.ns.history.Left() { // with voters, the agent restarts
 		a.ns.stepDown()

@@ -173,7 +173,7 @@ const (
 // voterProblems reports voters that are out of sync, and a quorum that one more failure would break.
 func (ns *Nodes) voterProblems() (out []problem.Problem) {
 	if ns.o.Term == nil {
-		return nil
+		return ns.lostFailoverProblems()
 	}
 	if why := ns.voterErr.Load(); why != nil {
 		out = append(out, problem.New(KindVotersMissing, problem.Warning, "", "not all voters can take over: %s", *why).
@@ -202,6 +202,19 @@ func (ns *Nodes) voterProblems() (out []problem.Problem) {
 	return append(out, problem.New(KindVoters, problem.Warning, "",
 		"%d of the %d voters are in sync: if one more fails, the store is unavailable until it is back", there, votes).
 		WithAdvice("%s", voterAwayAdvice))
+}
+
+// lostFailoverProblems reports that a restore has ended the votes that an administrator had given. The autopilot and group 0
+// give back the others.
+func (ns *Nodes) lostFailoverProblems() []problem.Problem {
+	former := member.Names(member.Where(ns.Table.Members(), func(m member.Member) bool { return (m.Voter || m.Leader) && !m.Revoked() }))
+	if len(former) < 3 || ns.o.Member != nil || ns.Table.Rules().ChoosesVoters() || ns.Table.Lineage().Era == 0 {
+		return nil
+	}
+	p := problem.New(KindVotersMissing, problem.Warning, "", "the cluster has had no failover since its metadata was restored").
+		WithAdvice("When the nodes run again, name the voters: 'strake cluster voters %s'.", strings.Join(former, " "))
+	p.Line = p.Text + " " + p.Todo
+	return []problem.Problem{p}
 }
 
 // ownProblems returns the problems that a voter reports about itself.

@@ -255,7 +255,7 @@ func (l *Link) dialAddress(ctx context.Context, address string, conf *tls.Config
 		err = l.o.Identity.checkServer(ctx, address, peer.Release)
 		if err == nil && !peer.ChecksClaims && claim != nil && claim.MayBeTrial() { // it would obey this leader unasked
 			err = fsapi.Errorf(fsapi.NoDevice, "the node at %s is left to the cluster from which this metadata was recovered: "+
-				"to use it here, upgrade it", address)
+				"if that is gone for good, run 'strake cluster adopt %s' on this server", address, claim.History)
 		}
 		if err != nil {
 			cl.Close()

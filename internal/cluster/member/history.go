@@ -80,7 +80,10 @@ type Lineage struct {
 	Consulted []NodeID `json:"consulted,omitempty"` // the nodes that answered the recovery command
 	// Isolated is set if the recovery reached no node, and was not made from a disk of the cluster, as in a trial.
 	Isolated bool `json:"isolated,omitempty"`
-	// Settled is set once all members have followed the history, until it meets a new rival.
+	// FirstAddress is where an isolated history began to serve. Moved is set while its leader has another address.
+	FirstAddress string `json:"first_address,omitempty"`
+	Moved        bool   `json:"moved,omitempty"`
+	// Settled is set once the history has proved to be no trial, as when all members follow it, until it meets a new rival.
 	Settled bool `json:"settled,omitempty"`
 }
 
@@ -93,8 +96,11 @@ func (l *Lineage) Replaces(h History) bool {
 // Contested reports whether a history that l was meant to replace has served beside it, and may still do so.
 func (l *Lineage) Contested() bool { return !l.Settled && slices.ContainsFunc(l.Rivals, l.Former.Has) }
 
+// Unproven reports whether nothing shows yet that l was made on a machine of the cluster.
+func (l *Lineage) Unproven() bool { return l.Isolated && !l.Settled }
+
 // MayBeTrial reports whether the cluster that l was recovered from may be alive.
-func (l *Lineage) MayBeTrial() bool { return l.Contested() || l.Isolated && !l.Settled }
+func (l *Lineage) MayBeTrial() bool { return l.Contested() || l.Unproven() }
 
 // Claim is what a caller says about its history in the handshake.
 type Claim struct {
@@ -154,7 +160,21 @@ func (t *Table) BeginHistory(ctx context.Context, l Lineage) error {
 	})
 }
 
-// Settle records that all members follow the history.
+// NoteAddresses updates Lineage.FirstAddress and Lineage.Moved for a leader that serves at addresses, of which there is
+// at least one.
+func (t *Table) NoteAddresses(ctx context.Context, addresses []string) error {
+	return t.updateRecord(ctx, func(r *tableRecord) error {
+		l := r.lineage()
+		if l.FirstAddress == "" {
+			l.FirstAddress = addresses[0]
+		}
+		l.Moved = !slices.Contains(addresses, l.FirstAddress)
+		r.Lineage = &l
+		return nil
+	})
+}
+
+// Settle records that the history is no trial.
 func (t *Table) Settle(ctx context.Context) error {
 	return t.updateRecord(ctx, func(r *tableRecord) error {
 		l := r.lineage()

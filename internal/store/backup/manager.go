@@ -95,12 +95,7 @@ func (b *Manager) newCopier(restored bool) (copier, error) {
 func (b *Manager) Started() bool { return b.copies != nil }
 
 // Run copies changes until ctx ends.
-func (b *Manager) Run(ctx context.Context) error {
-	if err := meta.IgnoreQueued(b.recordServedPlaces(ctx)); err != nil && ctx.Err() == nil {
-		b.o.Node.Log.Warn("cannot record the places of backup.to: do not run 'strake meta backup' to them on another machine", "err", err)
-	}
-	return b.copies.Run(ctx)
-}
+func (b *Manager) Run(ctx context.Context) error { return b.copies.Run(ctx) }
 
 func (b *Manager) unwrittenPins(ctx context.Context) ([]string, error) {
 	return drives.UnwrittenPins(ctx, b.o.Meta)

@@ -118,19 +118,28 @@ const (
 	maxBackoff = 5 * time.Minute
 )
 
-// KeepOpen opens a configured place, retrying until it succeeds or ctx ends. If opening hangs, its goroutine
-// is abandoned, and closes the place should it open after ClosePlaces.
+// KeepOpen keeps a configured place open and claimed until ctx ends, and retries while it cannot. If opening hangs, its
+// goroutine is abandoned, and closes the place should it open after ClosePlaces.
 func (b *Manager) KeepOpen(ctx context.Context, where string) error {
-	pause := minBackoff
-	for {
+	for pause := minBackoff; ; pause = min(2*pause, maxBackoff) {
+		var claim *drives.BackupClaim
 		done := make(chan error, 1)
-		go func() { done <- b.start(context.WithoutCancel(ctx), where) }()
+		go func() {
+			var err error
+			claim, err = b.start(ctx, where)
+			done <- err
+		}()
 		select {
 		case err := <-done:
-			if err == nil || errors.Is(err, fsapi.Closed) {
+			switch {
+			case err == nil:
+				if lost := claim.Hold(ctx, b.Find(where, 0)); !lost {
+					return nil
+				}
+				b.drop(where)
+			case errors.Is(err, fsapi.Closed) || ctx.Err() != nil:
 				return nil
-			}
-			if b.failed(where, err) {
+			case b.failed(where, err):
 				b.o.Node.Log.Error("cannot open a metadata backup place", "place", where, "err", err)
 			}
 		case <-ctx.Done():
@@ -139,8 +148,27 @@ func (b *Manager) KeepOpen(ctx context.Context, where string) error {
 		if clock.Sleep(ctx, b.o.Node.Clock, pause) != nil {
 			return nil
 		}
-		pause = min(2*pause, maxBackoff)
 	}
+}
+
+// drop closes a place that another copy of the store has taken.
+func (b *Manager) drop(where string) {
+	b.mu.Lock()
+	d := b.open[where]
+	delete(b.open, where)
+	b.mu.Unlock()
+	b.o.Node.Log.Warn("another copy of this store has taken a metadata backup place", "place", where)
+	_ = d.Close() // nothing more may be written
+}
+
+// claim opens a place for writing, unless another copy of the store uses it. See drives.Guard.ClaimBackupPlace.
+func (b *Manager) claim(ctx context.Context, where string, onRequest bool) (drive.Drive, *drives.BackupClaim, error) {
+	claim, err := b.o.Drives.Guard.ClaimBackupPlace(ctx, where, onRequest)
+	if err != nil {
+		return nil, nil, fsapi.Errorf(fsapi.KindOf(err), "open %s for metadata backups: %w", where, err)
+	}
+	d, err := OpenPlace(ctx, b.o.Node, where, b.o.Node.Owner())
+	return d, claim, err
 }
 
 // failed records why a place is not open, and reports whether the reason is new.
@@ -152,19 +180,22 @@ func (b *Manager) failed(where string, err error) bool {
 	return was == nil || was.Error() != err.Error()
 }
 
-func (b *Manager) start(ctx context.Context, where string) error {
-	d, err := OpenPlace(ctx, b.o.Node, where, b.o.Node.Owner())
+func (b *Manager) start(ctx context.Context, where string) (*drives.BackupClaim, error) {
+	d, claim, err := b.claim(ctx, where, false)
 	if err != nil {
-		return err
+		return nil, err
+	}
+	if err := claim.Begin(ctx, d); err != nil {
+		return nil, errors.Join(err, d.Close())
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.ended {
-		return errors.Join(fsapi.Errorf(fsapi.Closed, "%s: the store is closed", where), d.Close())
+		return nil, errors.Join(fsapi.Errorf(fsapi.Closed, "%s: the store is closed", where), d.Close())
 	}
 	b.open[where] = d
 	delete(b.errs, where)
-	return nil
+	return claim, nil
 }
 
 // ClosePlaces closes the backup places, and keeps others from opening.
@@ -192,9 +223,13 @@ func (b *Manager) Problems(st checkpoint.Status) (list []problem.Problem) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, where := range slices.Sorted(maps.Keys(b.errs)) {
+		advice := "Check that the place exists and is writable. %s tries it now."
+		if errors.Is(b.errs[where], fsapi.CodeTakenByClone) {
+			advice = "Once the other copy is gone for good, run %s."
+		}
 		list = append(list, problem.New("backup_away", problem.Warning, where, "metadata backup: %v", b.errs[where]).
 			WithText("The metadata is not backed up to %s: %v", where, b.errs[where]).
-			WithAdvice("Check that the place exists and is writable. %s tries it now.", shell.Inline("strake meta backup --to %s", where)))
+			WithAdvice(advice, shell.Inline("strake meta backup --to %s", where)))
 	}
 	for _, d := range st.Drives {
 		_, ours := b.open[d.Name]

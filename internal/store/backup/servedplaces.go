@@ -2,50 +2,72 @@ package backup
 
 import (
 	"context"
-	"slices"
+	"sync"
+	"time"
 
+	"github.com/strakefs/strake/internal/backend/checkpoint"
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/drive/identity"
+	"github.com/strakefs/strake/internal/backend/rollback"
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
 // A tool may back up a store in a bucket while its server runs. Two shippers in one place would delete each other's blobs,
-// and a bucket has no lock to keep them apart. So the server records its places, and a tool only verifies those.
+// and a bucket has no lock to keep them apart. So a tool leaves a place of backup.to to the server, if that runs.
 
-// servedPlacesSetting holds the result of configuredBuckets for the last server of a shared engine, as JSON.
-const servedPlacesSetting = "backup.places"
+// serverGrace is how long after backup.age a tool waits for a running server to update a place.
+const serverGrace = 30 * time.Second
 
-// configuredBuckets returns the buckets of backup.to, in the form of drives.BucketPlace.
-func (b *Manager) configuredBuckets() (list []string) {
-	for _, where := range b.o.Node.Config.Backup.To {
-		if drives.IsURL(where) {
-			list = append(list, drives.BucketPlace(where))
-		}
-	}
-	return list
-}
-
-func (b *Manager) servedPlaces(ctx context.Context) (list []string, err error) {
-	_, err = b.o.Meta.SettingJSON(ctx, servedPlacesSetting, "the record of the backup places", &list)
-	return list, err
-}
-
-// recordServedPlaces updates the record, if this is the server of a shared engine.
-func (b *Manager) recordServedPlaces(ctx context.Context) error {
-	if b.o.Shared == nil {
-		return nil
-	}
-	now := b.configuredBuckets()
-	if was, err := b.servedPlaces(ctx); err == nil && slices.Equal(was, now) {
-		return nil
-	}
-	return b.o.Meta.PutSettingJSON(ctx, servedPlacesSetting, now)
-}
-
-// isServed reports whether a server in another process may be shipping to a place.
-func (b *Manager) isServed(ctx context.Context, where string) (bool, error) {
+// awaitServer reports whether a server in another process has brought d up to the state that this tool has opened. If it
+// returns false without an error, no server uses d. It can wait as long as drives.Probe.InUse, and then for serverGrace.
+func (b *Manager) awaitServer(ctx context.Context, d drive.Drive) (current bool, err error) {
+	n, where := b.o.Node, d.Info().Where
 	if !b.o.Follower || !drives.IsURL(where) {
 		return false, nil
 	}
-	recorded, err := b.servedPlaces(ctx)
-	served := append(recorded, b.configuredBuckets()...) // servers up to 0.24.0 record none
-	return slices.Contains(served, drives.BucketPlace(where)), err
+	mark, err := rollback.ReadMark(ctx, d)
+	if err != nil || mark.Generation == 0 || mark.Closed {
+		return false, err
+	}
+	opened, err := b.o.Engine.Snapshot()
+	if err != nil {
+		return false, err
+	}
+	want := opened.Stamp()
+	if err := opened.Close(); err != nil {
+		return false, err
+	}
+	var probing sync.WaitGroup
+	defer probing.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	gone := make(chan error, 1)
+	for pause := time.Second; ; pause = min(2*pause, serverGrace/3) {
+		if head, err := checkpoint.Head(ctx, d, n.Keys.StoreKey()); err == nil && head.Stamp >= want {
+			return true, nil
+		}
+		if pause == time.Second { // a running server usually catches up long before it answers
+			probing.Go(func() { gone <- b.checkServerGone(ctx, where) })
+		}
+		select {
+		case err := <-gone:
+			return false, err
+		case <-n.Clock.After(pause):
+		}
+	}
+}
+
+// checkServerGone returns nil if no server uses a place. Otherwise it fails, once the server should have updated the place.
+func (b *Manager) checkServerGone(ctx context.Context, where string) error {
+	n := b.o.Node
+	probe := drives.Probe{Node: n, Role: identity.Backup, Waiting: func(time.Duration) {}}
+	if used, err := probe.InUse(ctx, where, nil); err != nil || !used {
+		return err
+	}
+	if err := clock.Sleep(ctx, n.Clock, n.Config.Backup.Age+serverGrace); err != nil {
+		return err
+	}
+	return fsapi.Errorf(fsapi.Busy, "a running server writes the backup in %s, and is behind: run this command on that server, or give another place", where)
 }

@@ -28,7 +28,7 @@ func (b *Manager) Take(ctx context.Context, req api.MetaBackup, emit func(api.Me
 	}
 	d := b.Find(req.To, 0)
 	if d == nil {
-		if d, err = OpenPlace(ctx, b.o.Node, req.To, b.o.Node.Owner()); err != nil {
+		if d, _, err = b.claim(ctx, req.To, true); err != nil {
 			return err
 		}
 		defer func() { err = errors.Join(err, d.Close()) }()
@@ -40,7 +40,7 @@ func (b *Manager) Take(ctx context.Context, req api.MetaBackup, emit func(api.Me
 		if kept := b.Find("", d.Info().ID); kept != nil {
 			return b.flushTo(ctx, kept)
 		}
-		if served, err := b.isServed(ctx, req.To); served || err != nil { // the result says how far the server has got
+		if current, err := b.awaitServer(ctx, d); current || err != nil {
 			return err
 		}
 		return b.shipTo(ctx, drives.Metered(d, bytes))

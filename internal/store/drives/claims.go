@@ -24,8 +24,8 @@ import (
 //
 // The record is made durable before the drive is marked, and includes the mark that was found
 // there: whichever of the two a crash leaves on the drive is this store's. An unreachable drive
-// keeps its record, however often the store is opened meanwhile. A follower claims nothing, and a
-// place that only holds metadata backups has no incarnation.
+// keeps its record, however often the store is opened meanwhile. A follower claims nothing. For the
+// places that only hold metadata backups, see backupclaim.go.
 
 // claimSetting is the prefix of the settings that hold a claimRecord. The drive's id follows.
 const claimSetting = "drive.claim."
@@ -288,16 +288,11 @@ func (m *Manager) claimHook(rec meta.DriveRecord, mine identity.Incarnation, tak
 		if err != nil {
 			return err
 		}
-		if !takeOver {
-			if err := m.checkRecoveredClaim(ctx, &rec, restored); err != nil {
-				return err
-			}
-		}
 		if err := m.checkSpaceToSetAside(ctx, rec, found.Store); err != nil {
 			return err
 		}
 		dismissed := m.Table.Guard.ledger.Record(rec.ID).Dismissed
-		if err := m.Table.Guard.admit(ctx, rec, found, takeOver || restored); err != nil {
+		if err := m.Table.Guard.admit(ctx, rec, found, takeOver, restored); err != nil {
 			return err
 		}
 		if takeOver {

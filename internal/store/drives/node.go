@@ -93,6 +93,12 @@ func (m *Manager) placeOf(rec *meta.DriveRecord) device.Place {
 	return at
 }
 
+// sharedOnNode reports whether the drive of a node is on a network file system.
+func (g *Guard) sharedOnNode(rec meta.DriveRecord) bool {
+	name, _, _ := SplitNodePath(rec.Where)
+	return slices.ContainsFunc(g.o.Nodes.Offers(name), func(o remote.Offer) bool { return o.ID == rec.ID && o.Shared })
+}
+
 // openOnNode opens a drive of another node. It fails if the drive has seen a newer term, unless the
 // user takes the drive over or has restored the metadata.
 func (m *Manager) openOnNode(

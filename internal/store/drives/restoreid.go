@@ -35,23 +35,3 @@ func HasLocalDrive(ctx context.Context, fsys osfs.FS, m *meta.Store) (bool, erro
 	}
 	return false, err
 }
-
-// TakeOverGuard is implemented by the Nodes of a cluster.
-type TakeOverGuard interface {
-	// CheckTakeOver returns fsapi.Busy if the cluster from which the metadata was recovered may still use its drives.
-	// fromBackup is set after 'meta restore', which reaches drives that its user has not named.
-	CheckTakeOver(ctx context.Context, drive string, fromBackup bool) error
-}
-
-// checkRecoveredClaim keeps recovered metadata from claiming a bucket or a shared directory of a living cluster (D17).
-// A node guards its own drives. restored is the result of claims.takesAny.
-func (m *Manager) checkRecoveredClaim(ctx context.Context, rec *meta.DriveRecord, restored bool) error {
-	guard, inCluster := m.o.Nodes.(TakeOverGuard)
-	r := m.Table.Guard.ledger.Record(rec.ID)
-	firstClaimSinceRecovery := restored || r.Fork.Stamp != 0
-	takenOverOnPurpose := r.Dismissed && r.Fork.Stamp == 0
-	if !inCluster || rec.Kind == KindNode || !firstClaimSinceRecovery || takenOverOnPurpose {
-		return nil
-	}
-	return guard.CheckTakeOver(ctx, rec.Name, m.Table.Guard.ledger.Recovery().Chosen)
-}

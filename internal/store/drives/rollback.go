@@ -62,7 +62,8 @@ func newGuard(ctx context.Context, m *Manager) (*Guard, error) {
 		return nil, err
 	}
 	g := &Guard{m: m, t: m.Table, n: n, o: m.o, ledger: ledger, conflicts: make(chan fsapi.DriveID, 1)}
-	g.self = rollback.Self(osfs.FileID(filepath.Join(n.Dir.Path, "lock")))
+	g.self = lockHolder(n)
+	g.self.Voter = m.o.Voter != nil
 	g.tracker = rollback.NewTracker(rollback.Options{
 		Ledger: ledger, Process: g.self, Store: g.store(), Batches: func() uint64 { return uint64(m.o.Engine.LastSeq()) },
 		Reopen: g.reopen, Verify: g.verify, Missing: func(ctx context.Context, id fsapi.DriveID) int { return m.upkeep.BadPartsOn(ctx, id) },
@@ -120,6 +121,10 @@ const (
 // write and deletion checks the owner for itself (D7).
 const BucketIdlePoll = 5 * time.Minute
 
+// leaderIdlePoll replaces BucketIdlePoll among the voters of group 0. They record no clean stop, so every recovery on
+// another machine waits for it.
+const leaderIdlePoll = time.Minute
+
 // tracks reports whether a drive has generations. The buckets of a shared engine have none: there
 // each request is paid for, and the engine keeps two servers apart.
 func (g *Guard) tracks(rec *meta.DriveRecord) bool {
@@ -141,11 +146,12 @@ func (g *Guard) prepare(ctx context.Context, rec meta.DriveRecord, w *watch.Driv
 	}
 	switch {
 	case rec.Kind == KindBucket:
-		s.Every, s.Poll, s.Costly = bucketAdvance, 0, true
-		if g.embedded() { // no other server calls knock
-			s.Poll, s.IdlePoll, s.Shared = bucketPoll, BucketIdlePoll, true
+		s.Every, s.Poll, s.Costly = bucketAdvance, bucketPoll, true
+		s.IdlePoll, s.Shared = BucketIdlePoll, true
+		if g.o.Voter != nil && g.n.Config.Group == 0 {
+			s.IdlePoll = leaderIdlePoll
 		}
-	case rec.Kind == KindDir && device.Shared(rec.Where):
+	case rec.Kind == KindDir && device.Shared(rec.Where), rec.Kind == KindNode && g.sharedOnNode(rec):
 		s.Shared = true
 	case rec.Kind == KindDir:
 		// Swapping in another disk image replaces both files, while a repair or a fault replaces only one.
@@ -192,8 +198,10 @@ func (g *Guard) verify(ctx context.Context, id fsapi.DriveID, since time.Time) e
 }
 
 // admit decides from a drive's mark and owner whether it may be claimed. It refuses a drive that is newer than
-// the metadata or in use by another server. With forced it refuses only a drive that must be preserved.
-func (g *Guard) admit(ctx context.Context, rec meta.DriveRecord, found identity.Owner, forced bool) error {
+// the metadata or in use by another server. With takeOver or restored, which is the result of claims.takesAny, it
+// refuses only a drive that must be preserved.
+func (g *Guard) admit(ctx context.Context, rec meta.DriveRecord, found identity.Owner, takeOver, restored bool) error {
+	forced := takeOver || restored
 	if g.Preserved(rec.ID) {
 		return refusePreserved(rec)
 	}
@@ -219,6 +227,11 @@ func (g *Guard) admit(ctx context.Context, rec meta.DriveRecord, found identity.
 	}
 	if err := g.compareHistory(ctx, rec, d, found, m, known); err != nil {
 		return err
+	}
+	if !takeOver && !free {
+		if err := g.leaveToLiving(ctx, rec, d, restored); err != nil {
+			return err
+		}
 	}
 	if !forced && !free {
 		age := g.ledger.Record(rec.ID).Age(m.For(g.store()), known)

@@ -4,17 +4,23 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"path/filepath"
+	"syscall"
+	"time"
 
+	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/bucket"
 	"github.com/strakefs/strake/internal/backend/drive/device"
 	"github.com/strakefs/strake/internal/backend/drive/dir"
+	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/backend/object/provider"
 	"github.com/strakefs/strake/internal/backend/rollback"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/tolerance"
@@ -23,63 +29,165 @@ import (
 
 // This file has the checks that a recovery runs before it takes over the drives of a store.
 
-// InUse reports whether a server still has the drive at where open (D17). keys may be nil.
+// Probe finds out whether a server still uses a drive or backup place (D17). Safe for concurrent use.
+type Probe struct {
+	Node *datadir.Node
+	Role identity.Role // of the places
+	// Quick does not wait for a server that is idle on a bucket, and so may miss it.
+	Quick bool
+	// Locked says that the caller holds the lock of its data directory, and perhaps those of the drives.
+	Locked bool
+	// Waiting is called before each wait, with an upper bound of its length.
+	Waiting func(limit time.Duration)
+}
+
+// IsShared reports whether other machines may reach a place.
+func IsShared(where string) bool { return IsURL(where) || device.Shared(where) }
+
+// lockHolder describes this process, which must hold the lock of n's data directory.
+func lockHolder(n *datadir.Node) rollback.Process {
+	return rollback.Self(osfs.FileID(filepath.Join(n.Dir.Path, "lock")))
+}
+
+// InUse reports whether a server has the place at where open. keys may be nil.
 //
-// For a local directory its lock decides. On a NAS or in a bucket, InUse may have to call waiting, write a
-// knock file, and watch whether a server responds by advancing the drive's mark. That takes up to 25 seconds
-// plus BucketIdlePoll. quick omits the latter, and so misses a server that is idle on a bucket. An idle cluster
-// never responds through a bucket.
-func InUse(ctx context.Context, n *datadir.Node, where string, keys *api.BucketKeys, quick bool, waiting func()) (bool, error) {
-	knock := []byte(rand.Text())
+// For a local directory its lock decides. On a NAS or in a bucket, InUse may have to knock, and watch whether a server
+// responds by advancing the mark. That takes up to 25 seconds plus BucketIdlePoll. The idle leader of a release up to
+// 0.24.0 does not respond.
+func (p Probe) InUse(ctx context.Context, where string, keys *api.BucketKeys) (bool, error) {
+	t, err := p.open(ctx, where, keys)
+	if err != nil {
+		return false, err
+	}
+	defer func() { _ = t.Close() }() // a knock is complete when it returns
+	if !p.Locked && !IsURL(where) && dir.Locked(p.Node.FS, where) {
+		return true, nil
+	}
+	if !IsShared(where) {
+		return false, nil
+	}
+	m, err := rollback.ReadMark(ctx, t)
+	if err != nil {
+		return false, err
+	}
+	return p.writerRuns(ctx, t, m)
+}
+
+// probeTarget is a place that is open for reading, and for knocking.
+type probeTarget struct {
+	drive.Drive
+	inBucket bool
+	knock    func(text string) error
+}
+
+func (p Probe) open(ctx context.Context, where string, keys *api.BucketKeys) (probeTarget, error) {
+	n := p.Node
 	if !IsURL(where) {
-		d, err := dir.Open(dir.Options{FS: n.FS, Path: where, ReadOnly: true, Name: where})
-		if err != nil {
-			return false, err
-		}
-		defer func() { _ = d.Close() }() // nothing was written
-		if locked := dir.Locked(n.FS, where); locked || !device.Shared(where) {
-			return locked, nil
-		}
-		return ownerRuns(ctx, d, func(m rollback.Mark) (bool, error) {
-			waiting()
-			if err := osfs.ReplaceFile(n.FS, filepath.Join(where, rollback.KnockName), knock, 0o600); err != nil {
-				return false, fsapi.Wrap(fsapi.IO, err, "write to "+where)
-			}
-			return rollback.Self("").Answered(ctx, n.Clock, d, m, dirPoll)
-		})
+		d, err := dir.Open(dir.Options{FS: n.FS, Path: where, Role: p.Role, ReadOnly: true, Name: where})
+		return probeTarget{Drive: d, knock: func(text string) error {
+			return fsapi.Wrap(fsapi.IO, osfs.ReplaceFile(n.FS, filepath.Join(where, rollback.KnockName), []byte(text), 0o600), "write to "+where)
+		}}, err
 	}
 	store, err := OpenBucketOn(ctx, n.Machine, where, keys, provider.Options{})
 	if err != nil {
-		return false, err
+		return probeTarget{}, err
 	}
-	d, err := bucket.Open(ctx, bucket.Options{Store: store, ReadOnly: true, Name: where, Clock: n.Clock})
+	d, err := bucket.Open(ctx, bucket.Options{Store: store, Role: p.Role, ReadOnly: true, Name: where, Clock: n.Clock})
 	if err != nil {
-		return false, errors.Join(err, store.Close())
+		return probeTarget{}, errors.Join(err, store.Close())
 	}
-	defer func() { _ = d.Close() }() // the knock is complete when it returns
-	return ownerRuns(ctx, d, func(m rollback.Mark) (bool, error) {
-		waiting()
-		if _, err := object.PutBytes(ctx, store, rollback.KnockName, knock, object.Condition{}); err != nil {
-			return false, err
-		}
-		if quick {
-			m.IdlePoll = 0
-		}
-		return rollback.Self("").Answered(ctx, n.Clock, d, m, bucketPoll)
-	})
+	return probeTarget{Drive: d, inBucket: true, knock: func(text string) error {
+		_, err := object.PutBytes(ctx, store, rollback.KnockName, []byte(text), object.Condition{})
+		return err
+	}}, nil
 }
 
-// ownerRuns reports whether the server that wrote a drive's mark is still running. It calls knock only if
-// neither the mark nor this machine's processes settle that.
-func ownerRuns(ctx context.Context, d drive.Drive, knock func(rollback.Mark) (bool, error)) (bool, error) {
-	m, err := rollback.ReadMark(ctx, d)
-	if err != nil || m.Closed || m.Generation == 0 {
+// writerRuns reports whether the server that wrote m, the mark of a shared place, still uses it.
+func (p Probe) writerRuns(ctx context.Context, t probeTarget, m rollback.Mark) (bool, error) {
+	self := rollback.Self("")
+	if p.Locked {
+		self = lockHolder(p.Node)
+	}
+	runs, known := self.Runs(m.Process)
+	switch {
+	case m.Closed || m.Generation == 0 || known && !runs:
+		return false, nil
+	case runs && t.inBucket && !m.Process.Voter: // a directory may have been copied with its mark, and a voter may have lost the lead
+		return true, nil
+	}
+	// This text spares the later steps of a recovery the wait. To a server that does run, it is one more knock.
+	unanswered := fmt.Sprintf("unanswered %d %d", m.Generation, m.Time.UnixNano())
+	if last, err := rollback.ReadKnock(ctx, t); err == nil && last == unanswered {
+		return false, nil
+	}
+	if evidentlyThere := runs && p.Node.Config.Group == 0; p.Quick && !evidentlyThere {
+		m.IdlePoll = 0
+	}
+	poll := dirPoll
+	if t.inBucket {
+		poll = bucketPoll
+	}
+	if err := t.knock(rand.Text()); err != nil {
 		return false, err
 	}
-	if runs, known := rollback.Self("").Runs(m.Process); known {
-		return runs, nil
+	p.Waiting(poll*5/2 + m.IdlePoll)
+	if answered, err := self.Answered(ctx, p.Node.Clock, t, m, poll); answered || err != nil {
+		return answered, err
 	}
-	return knock(m)
+	_ = t.knock(unanswered) // without it, the next step waits again
+	return false, nil
+}
+
+// probe returns the Probe of an open store for the place at where.
+func (g *Guard) probe(where string) Probe {
+	return Probe{Node: g.n, Locked: true, Waiting: func(limit time.Duration) {
+		g.n.Log.Info("waiting to see whether another copy of this store still uses a place", "where", where, "limit", limit)
+	}}
+}
+
+// refusesKnock reports whether a Probe has failed because the place takes no writes. It must open all the same: to be read,
+// or to be cleared.
+func refusesKnock(err error) bool {
+	failure := fsapi.FailureOf(err)
+	return failure == fsapi.FailureFull || failure == fsapi.FailureRefused || errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+}
+
+// leaveToLiving keeps recovered metadata from claiming a shared drive that the original store still uses (D17): the
+// command may not have reached it. The drive is then preserved, so that no restart of that store passes for its death.
+// d is the drive, open read-only. restored is the result of claims.takesAny.
+func (g *Guard) leaveToLiving(ctx context.Context, rec meta.DriveRecord, d drive.Drive, restored bool) error {
+	r := g.ledger.Record(rec.ID)
+	firstClaimSinceRecovery := restored || r.Fork.Stamp != 0
+	takenOverOnPurpose := r.Dismissed && r.Fork.Stamp == 0 || g.accepted && restored
+	if !firstClaimSinceRecovery || takenOverOnPurpose || rec.Kind == KindNode || !IsShared(rec.Where) { // a node guards its own drives
+		return nil
+	}
+	keys, err := g.t.StoredKeys(rec)
+	if err != nil {
+		return err
+	}
+	used, err := g.probe(rec.Where).InUse(ctx, rec.Where, keys)
+	if err != nil && !refusesKnock(err) {
+		return err
+	}
+	if g.ledger.Record(rec.ID) != r { // as by --take-over, and the answer may be this server's own
+		return fsapi.Errorf(fsapi.Stale, "drive %s was claimed while %s was opened", rec.Name, rec.Where)
+	}
+	if !used {
+		return nil
+	}
+	head, err := checkpoint.Head(ctx, d, g.n.Keys.StoreKey())
+	if err != nil {
+		return err
+	}
+	if head.Stamp == 0 { // it has no copy of the metadata
+		head.Stamp = clock.NewHLC(g.n.Clock, 0).Next()
+	}
+	if err := g.ledger.Preserve(ctx, rec.ID, head); err != nil {
+		return err
+	}
+	g.n.Log.Warn("the store from which this metadata was recovered still runs, and keeps its drive", "drive", rec.Name)
+	return refusePreserved(rec)
 }
 
 // Unserved reports whether metadata was restored from the drives, and no server has changed it since.

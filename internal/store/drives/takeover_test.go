@@ -24,15 +24,24 @@ func TestWaitForADestroyedServer(t *testing.T) {
 			t.Fatal(err)
 		}
 		made := bucket.Init(ctx, s, bucket.Identity{ID: 1, Created: time.Now()})
-		mark := fmt.Appendf(nil, `{"form":1,"generation":5,"idle_poll_ns":%d}`, drives.BucketIdlePoll)
-		_, err = object.PutBytes(ctx, s, "claim/generation", ditto.Seal(mark, 1), object.Condition{})
-		if err := errors.Join(made, err, s.Close()); err != nil {
-			t.Fatal(err)
-		}
-		for quick, want := range map[bool]time.Duration{true: 25 * time.Second, false: 25*time.Second + drives.BucketIdlePoll} {
-			start := time.Now()
-			if used, err := drives.InUse(ctx, &n, where, nil, quick, func() {}); used || err != nil || time.Since(start) != want {
-				t.Errorf("quick %v: %v, %v after %v", quick, used, err, time.Since(start))
+		defer s.Close()
+		for _, c := range []struct {
+			generation int
+			quick      bool
+			wait       time.Duration
+		}{
+			{5, true, 25 * time.Second},
+			{5, false, 0}, // the next step of the same recovery
+			{6, false, 25*time.Second + drives.BucketIdlePoll},
+		} {
+			mark := fmt.Appendf(nil, `{"form":1,"generation":%d,"idle_poll_ns":%d}`, c.generation, drives.BucketIdlePoll)
+			_, err = object.PutBytes(ctx, s, "claim/generation", ditto.Seal(mark, 1), object.Condition{})
+			if err := errors.Join(made, err); err != nil {
+				t.Fatal(err)
+			}
+			start, probe := time.Now(), drives.Probe{Node: &n, Quick: c.quick, Waiting: func(time.Duration) {}}
+			if used, err := probe.InUse(ctx, where, nil); used || err != nil || time.Since(start) != c.wait {
+				t.Errorf("%+v: %v, %v after %v", c, used, err, time.Since(start))
 			}
 		}
 	})

@@ -9,7 +9,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/keyring"
@@ -301,17 +300,16 @@ func (k *KitRecovery) parseKeyring(ctx context.Context, r *rebuild, data []byte)
 // refuseRunning fails if a server still uses one of the drives: two servers would destroy each other's data
 // (D17). A drive that cannot be checked is treated as absent.
 func (k *KitRecovery) refuseRunning(ctx context.Context, r *rebuild) error {
-	text := "waiting up to 25 seconds to see whether the old server still runs"
-	waiting := sync.OnceFunc(func() { k.req.Notify(text) })
+	quick := k.req.ServerGone || r.Config.Group != 0 // the long wait for group 0 stands for the whole cluster
+	probe := drives.Probe{Node: &r.Node, Quick: quick, Waiting: announceWait(k.req.Notify)}
 	var probes []func() error
 	timeout := 2 * openTimeout
 	for _, s := range r.finder.found {
-		if drives.IsURL(s.where) && !k.req.ServerGone {
-			text = "waiting up to 6 minutes to see whether the old server still runs. If you know that it is off, press Ctrl-C and add --server-gone"
+		if drives.IsURL(s.where) {
 			timeout = 2 * (openTimeout + drives.BucketIdlePoll)
 		}
 		probes = append(probes, func() error {
-			used, err := drives.InUse(ctx, &r.Node, s.where, s.keys, k.req.ServerGone, waiting)
+			used, err := probe.InUse(ctx, s.where, s.keys)
 			if used {
 				return fsapi.Errorf(fsapi.Busy, "the old server still runs, and uses %s: stop it first. "+
 					"To try the kit without taking the store over, add --dry-run", s.where)

@@ -36,6 +36,8 @@ type RestoreRequest struct {
 	LoseRetained bool
 	// AcceptLoss allows an undo for which some content is no longer kept, or whose journal in a bucket has a further gap.
 	AcceptLoss bool
+	// ServerGone means that the user vouches that the old server is off. See drives.Probe.Quick.
+	ServerGone bool
 	// Ask prompts for the password if one is needed and none is configured; nil: there is no terminal.
 	Ask     func() ([]byte, error)
 	Vet     Vet
@@ -67,7 +69,7 @@ func MetaRestore(ctx context.Context, open Opener, cfg config.Config, req Restor
 	if req.Undo && !req.At.IsZero() {
 		return out, fsapi.Errorf(fsapi.Invalid, "--undo goes back to the state before the last restore: leave out --at")
 	}
-	r.chosen = true
+	r.chosen, r.serverGone = true, req.ServerGone
 	if req.DryRun {
 		r.beginDryRun()
 	}

@@ -35,6 +35,8 @@ type RebuildRequest struct {
 	Deep bool     // read every stored byte, and name what is damaged
 	// AcceptLoss goes on from the last consistent state if the metadata on the drives has a gap.
 	AcceptLoss bool
+	// ServerGone means that the user vouches that the old server is off. See drives.Probe.Quick.
+	ServerGone bool
 	// Ask prompts for the password if one is needed and none is configured; nil: there is no terminal.
 	Ask func() ([]byte, error)
 	// Notify shows a progress message to the user. It may be nil.
@@ -57,6 +59,7 @@ func Rebuild(ctx context.Context, open Opener, cfg config.Config, req RebuildReq
 	if err != nil {
 		return err
 	}
+	r.serverGone = req.ServerGone
 	if r.vet = req.Vet; req.Notify != nil {
 		r.notify = req.Notify
 	}
@@ -86,6 +89,8 @@ type rebuild struct {
 	checking bool     // nothing may be written to the data directory, which may not be locked
 	inBucket bool     // the metadata that is replaced is in the configured bucket
 	searched bool     // drives were found by a search, and not named by the user or the configuration
+
+	serverGone bool // see RestoreRequest.ServerGone
 
 	keyCopy  []byte          // the wrapped keyring that Keys was parsed from; nil if Keys is the data directory's
 	verified int             // how many drives verifyMetadata has read without meeting damage

@@ -110,8 +110,9 @@ type Offer struct {
 	Timeout        time.Duration `json:"deadline_ns,omitempty"`
 	Spindown       bool          `json:"spindown,omitempty"`
 	ReadCacheBytes int64         `json:"cache,omitempty"`
-	FS             string        `json:"fs,omitempty"`   // identifies the file system within the node
-	Disk           string        `json:"disk,omitempty"` // identifies the disk within the node
+	FS             string        `json:"fs,omitempty"`     // identifies the file system within the node
+	Disk           string        `json:"disk,omitempty"`   // identifies the disk within the node
+	Shared         bool          `json:"shared,omitempty"` // other machines may have mounted it too
 	Error          string        `json:"error,omitempty"`
 
 	RateSchedule string          `json:"rate_schedule,omitempty"`

@@ -10,7 +10,7 @@ import (
 
 // Export reads the state of a stopped node. It passes the tables to base, and then each later batch of the log to apply,
 // and returns the position of the last. Like Recover, it takes the entire log: the node may not have learnt yet that its
-// last entries were committed. The reader and the batches are valid only during the calls.
+// last entries were committed. The reader and the batches are valid only during the calls. o.ID may be 0.
 func Export(o Options, base func(kv.StoreReader) error, apply func(kv.Batch) error) (end kv.Position, err error) {
 	err = withOfflineLog(o, func(l *raftLog) error {
 		s := l.durableState()

@@ -65,8 +65,12 @@ func Recover(o Options) error {
 	})
 }
 
-// withOfflineLog locks a stopped node's directory and calls f with its log.
+// withOfflineLog locks a stopped node's directory and calls f with its log. Without o.ID, it may be any node's.
 func withOfflineLog(o Options, f func(l *raftLog) error) error {
+	anyNode := o.ID == 0
+	if anyNode {
+		o.ID = maxNodeID
+	}
 	if err := o.setDefaults(); err != nil {
 		return err
 	}
@@ -76,7 +80,7 @@ func withOfflineLog(o Options, f func(l *raftLog) error) error {
 	}
 	l, err := openLog(o.FS, logDir(o.Dir))
 	if err == nil {
-		if node := l.durableState().node; node != o.ID {
+		if node := l.durableState().node; node != o.ID && !anyNode {
 			err = fsapi.Errorf(fsapi.Invalid, "kv: %s belongs to node %d, not %d", o.Dir, node, o.ID)
 		} else {
 			err = f(l)

@@ -1,0 +1,194 @@
+package drives
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/checkpoint"
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/drive/dir"
+	"github.com/strakefs/strake/internal/backend/drive/identity"
+	"github.com/strakefs/strake/internal/backend/rollback"
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// A copy of a store has its keys, and often its configuration, so it would replace and expire the backups in backup.to.
+// The server therefore marks those places and answers knocks there, as on a drive (D17).
+
+// leftPlaceSetting, followed by the id of a backup place, records that another copy of the store was found running there.
+const leftPlaceSetting = "backup.left."
+
+// BackupClaim is the right of this server to keep a backup place current. Not safe for concurrent use.
+type BackupClaim struct {
+	g     *Guard
+	where string
+	mark  rollback.Mark // the last one that was read or written
+	due   bool          // the mark must be written
+}
+
+// ClaimBackupPlace returns fsapi.Busy if another copy of the store uses the backup place at where, which may not exist yet. It
+// can wait as long as Probe.InUse. A refusal lasts until a call with onRequest finds that copy gone, so that a forgotten
+// trial does not take the place while the original restarts.
+func (g *Guard) ClaimBackupPlace(ctx context.Context, where string, onRequest bool) (*BackupClaim, error) {
+	c, p := &BackupClaim{g: g, where: where}, g.probe(where)
+	p.Role = identity.Backup
+	t, err := p.open(ctx, where, nil)
+	if errors.Is(err, fsapi.NotExist) {
+		return c, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = t.Close() }() // a knock is complete when it returns
+	if c.mark, err = rollback.ReadMark(ctx, t); err != nil {
+		return nil, err
+	}
+	if c.mark.Store != g.store() || g.wrote(c.mark) { // opening the place refuses that of another store
+		return c, nil
+	}
+	setting := leftPlaceSetting + t.Info().ID.String()
+	left, err := g.o.Meta.SettingJSON(ctx, setting, "the setting "+setting, &struct{}{})
+	if err != nil {
+		return nil, err
+	}
+	used := left
+	if !left || onRequest {
+		if used, err = c.writerRuns(ctx, p, t); err != nil && !refusesKnock(err) {
+			return nil, err
+		}
+	}
+	switch {
+	case used == left || g.o.Follower:
+		err = nil
+	case used:
+		err = g.o.Meta.PutSettingJSON(ctx, setting, struct{}{})
+	default:
+		err = g.o.Meta.DeleteSetting(ctx, setting)
+	}
+	if err == nil && used {
+		return nil, fsapi.Codef(fsapi.Busy, fsapi.CodeTakenByClone, "another copy of this store keeps its backups there: stop one of the two, or give each its own place")
+	}
+	return c, err
+}
+
+// writerRuns reports whether the server that wrote c.mark still uses the place.
+func (c *BackupClaim) writerRuns(ctx context.Context, p Probe, t probeTarget) (bool, error) {
+	if !IsShared(c.where) { // in doubt, its lock keeps it from being opened
+		runs, _ := c.g.self.Runs(c.mark.Process)
+		return runs && dir.Locked(c.g.n.FS, c.where), nil
+	}
+	if answered, err := p.writerRuns(ctx, t, c.mark); err != nil || !answered {
+		return false, err
+	}
+	answer, err := rollback.ReadMark(ctx, t) // this server may have claimed it during the wait
+	return !c.g.wrote(answer), err
+}
+
+// backupLineage is the same for all servers of one history of the metadata. The time serves as a name, and orders nothing.
+func (g *Guard) backupLineage() string {
+	recovered, engine := g.ledger.Recovery().Time, g.n.Config.Engine.URL
+	if recovered.IsZero() && engine == "" {
+		return ""
+	}
+	return fmt.Sprintf("%.8x", sha256.Sum256(fmt.Append(nil, recovered.UnixNano(), BucketPlace(engine))))
+}
+
+// wrote reports whether the mark of a backup place is this server's, or that of a server with which it shares the metadata.
+func (g *Guard) wrote(m rollback.Mark) bool {
+	if g.embedded() {
+		return m.Incarnation == g.o.Incarnation.String()
+	}
+	return m.Lineage == g.backupLineage() && (g.o.Shared || m.Process.Voter)
+}
+
+// Begin marks d, which is the place opened for writing. The last backup of another copy of the store is pinned first,
+// since that copy may only be switched off (D32).
+func (c *BackupClaim) Begin(ctx context.Context, d drive.Drive) error {
+	g, was := c.g, c.mark
+	otherDir := g.embedded() && was.Generation != 0 && was.Process.Dir != g.self.Dir
+	otherHistory := was.Lineage != g.backupLineage()
+	if was.Generation == 0 { // releases up to 0.24.0 write no mark
+		otherHistory = !g.ledger.Recovery().Time.IsZero()
+	}
+	if otherDir || otherHistory {
+		if _, err := checkpoint.Pin(ctx, d, g.o.Meta.Ages().Wall); err != nil {
+			return err
+		}
+	}
+	c.write(ctx, d, false)
+	return nil
+}
+
+// write advances the mark. After a failure Hold tries again: a full place must stay in use, to lose its old backups.
+func (c *BackupClaim) write(ctx context.Context, d drive.Drive, closed bool) {
+	g := c.g
+	m := rollback.Mark{
+		Generation: c.mark.Generation + 1, Lineage: g.backupLineage(), Time: g.n.Clock.Now().UTC(),
+		Incarnation: g.o.Incarnation.String(), Closed: closed, Process: g.self, Store: g.store(),
+	}
+	if IsURL(c.where) {
+		m.IdlePoll = BucketIdlePoll
+	}
+	if c.due = rollback.WriteMark(ctx, d, m) != nil; !c.due {
+		c.mark = m
+	}
+}
+
+// releaseTimeout bounds the last mark of a backup place.
+const releaseTimeout = 3 * time.Second
+
+// Hold answers knocks on d until ctx ends, or until another copy of the store has taken the place. Call it after Begin.
+func (c *BackupClaim) Hold(ctx context.Context, d drive.Drive) (lost bool) {
+	if !IsShared(c.where) { // its lock answers, and its disk may sleep
+		<-ctx.Done()
+		return false
+	}
+	// The first poll comes early and reads the mark, because two copies may have started at the same moment.
+	answered, checked := "", false
+	for pause := dirPoll; clock.Sleep(ctx, c.g.n.Clock, pause) == nil; {
+		if IsURL(c.where) {
+			pause = BucketIdlePoll
+		}
+		knock, err := rollback.ReadKnock(ctx, d)
+		c.due = c.due || err == nil && knock != answered
+		if err == nil && (c.due || !checked) {
+			var m rollback.Mark
+			if m, err = rollback.ReadMark(ctx, d); c.isRival(m) {
+				return true
+			}
+		}
+		if err != nil {
+			if fsapi.FailureOf(err) == fsapi.FailureUnavailable { // a knock may be waiting
+				pause = min(pause, bucketPoll)
+			}
+			continue
+		}
+		if answered, checked = knock, true; c.due {
+			c.write(ctx, d, false)
+		}
+	}
+	return c.release(ctx, d)
+}
+
+// release records a clean stop. A voter records none, since the next leader goes on.
+func (c *BackupClaim) release(ctx context.Context, d drive.Drive) (lost bool) {
+	if c.g.o.Voter != nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
+	defer cancel()
+	m, err := rollback.ReadMark(ctx, d)
+	if err == nil && m.Incarnation == c.mark.Incarnation {
+		c.write(ctx, d, true)
+	}
+	return c.isRival(m)
+}
+
+// isRival reports whether another copy of the store has written m since this one claimed the place.
+func (c *BackupClaim) isRival(m rollback.Mark) bool {
+	return m.Generation != 0 && m.Incarnation != c.mark.Incarnation && !c.g.wrote(m)
+}
