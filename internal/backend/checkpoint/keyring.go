@@ -48,7 +48,14 @@ func readKeyrings(ctx context.Context, drives []drive.Drive) ([][]byte, error) {
 // says that they were written, missing, older than that or refused by valid. It may run concurrently with a Shipper.
 func VerifyKeyring(ctx context.Context, d drive.Drive, shipped Status, valid func([]byte) bool) error {
 	f := keyringOn(ctx, d)
-	damaged := func(what string) error { return fsapi.Errorf(fsapi.Corrupt, "drive %s: %s", d.Info().Name, what) }
+	reads := &watchedReads{Store: f.Store}
+	f.Store = reads
+	damaged := func(what string) error {
+		if reads.mediaErr != nil {
+			return fsapi.Wrap(fsapi.Corrupt, reads.mediaErr, "a copy of the keyring is damaged")
+		}
+		return fsapi.Errorf(fsapi.Corrupt, "drive %s: %s", d.Info().Name, what)
+	}
 	written, unknown := keyring.Generation([]byte(shipped.keyrings[d.Info().ID]))
 	if unknown != nil {
 		if found := f.Load().Check(false); len(found) > 0 && !found[0].Lagging {
@@ -66,4 +73,19 @@ func VerifyKeyring(ctx context.Context, d drive.Drive, shipped Status, valid fun
 		}
 	}
 	return nil
+}
+
+// watchedReads is a ditto.Store that remembers a bad sector, of which a ditto.Finding has only the text.
+type watchedReads struct {
+	ditto.Store
+	mediaErr error
+}
+
+// Read implements ditto.Store.
+func (w *watchedReads) Read(name string) ([]byte, error) {
+	data, err := w.Store.Read(name)
+	if fsapi.IsMediaError(err) {
+		w.mediaErr = err
+	}
+	return data, err
 }
