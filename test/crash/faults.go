@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"path"
+	"regexp"
 	"strings"
 	"sync"
 	"syscall"
@@ -156,15 +157,24 @@ func (f *faults) caused(err error) bool {
 	if f.errno == syscall.ENOSPC {
 		return errors.Is(err, fsapi.NoSpace)
 	}
-	// After several errors in a row, the drive manager stops writing to a drive. Placement then reports a lack of drives.
-	return errors.Is(err, fsapi.IO) || f.where != inLog && strings.Contains(err.Error(), "is suspect")
+	return errors.Is(err, fsapi.IO)
 }
 
-// causedInUpkeep is caused for upkeep. Unlike a client, it is told that a drive on which reads keep failing is
-// unavailable, so that it takes nothing there for damaged (D28).
+// causedInUpkeep is caused for upkeep, which learns more about a drive that keeps failing than a client does.
 func (f *faults) causedInUpkeep(err error) bool {
-	return f.caused(err) || f.errno == syscall.EIO && errors.Is(err, fsapi.NoDevice) && strings.Contains(err.Error(), f.errno.Error())
+	switch {
+	case f.caused(err):
+		return true
+	case f.errno != syscall.EIO:
+		return false
+	case errors.Is(err, fsapi.NoDevice): // the drive is unavailable, so nothing there is taken for damaged (D28)
+		return strings.Contains(err.Error(), f.errno.Error())
+	}
+	return f.where != inLog && errors.Is(err, fsapi.NoSpace) && onlySuspectDrives.MatchString(err.Error())
 }
+
+// onlySuspectDrives matches the error of a placement that has rejected drives only because they keep failing.
+var onlySuspectDrives = regexp.MustCompile(`can take it \(drive\d+ is suspect(; drive\d+ is suspect)*\)`)
 
 // settle checks, when the faults have ended, that everything is as if there had
 // been none.

@@ -256,7 +256,12 @@ func (s *DriveSet) Place(ctx context.Context, w PlacementRequest) ([]drive.Drive
 		if w.Min == 1 {
 			needs = "a drive of tier " + w.Tier
 		}
-		return nil, fsapi.Errorf(rejected.kind, "a segment needs %s with room for %s, and %d can take it%s: %s", needs, units.FormatSize(w.BytesPerDrive), len(cands), why, advice)
+		err := fsapi.Errorf(rejected.kind, "a segment needs %s with room for %s, and %d can take it%s: %s", needs, units.FormatSize(w.BytesPerDrive), len(cands), why, advice)
+		spaceWouldHelp := len(cands)+rejected.withoutSpace >= w.Min
+		if anyDown := rejected.unreachable || len(s.unreachable(w.Tier)) > 0; anyDown && !spaceWouldHelp {
+			return nil, drivesDownError{err}
+		}
+		return nil, err
 	}
 	used := newDomainUsage(s.infos(slices.Concat(w.SameCopy, w.OtherTiers)))
 	if w.RoundRobin {
@@ -308,10 +313,11 @@ func bestOnNode(cands []candidate, node string) int {
 
 // rejections collects why drives are not eligible.
 type rejections struct {
-	reasons     []string
-	full        bool       // a drive is full and has data that could move elsewhere
-	unreachable bool       // a drive is suspect or offline
-	kind        fsapi.Kind // fsapi.NoSpace, or the kind of a failed measurement
+	reasons      []string
+	withoutSpace int        // drives that work, but have too little space
+	full         bool       // a drive is full and has data that could move elsewhere
+	unreachable  bool       // a drive is suspect or offline
+	kind         fsapi.Kind // fsapi.NoSpace, or the kind of a failed measurement
 }
 
 // explainShortage describes why too few drives are eligible, and the remedy.
@@ -440,6 +446,7 @@ func (s *DriveSet) eligibleDrives(ctx context.Context, w PlacementRequest) (cand
 				rejected.kind = k
 			}
 		case avail < w.BytesPerDrive:
+			rejected.withoutSpace++
 			rejected.full = rejected.full || results[n].Used >= w.BytesPerDrive
 			rejected.reasons = append(rejected.reasons, fmt.Sprintf("%s has %d bytes left", c.topology.Name, avail))
 		default:

@@ -56,8 +56,14 @@ func (s *DriveSet) Outage(copies ...policy.Copy) error {
 	return fsapi.Codef(fsapi.IO, fsapi.CodeOutage, "%s", strings.Join(names, ", "))
 }
 
+// drivesDownError marks the error of a placement that no free space would help, since too many drives are suspect or offline.
+type drivesDownError struct{ error }
+
+// Unwrap returns the error of the placement.
+func (e drivesDownError) Unwrap() error { return e.error }
+
 // markOutage gives fsapi.CodeOutage to the error of a client's segment, if the return of unavailable drives would let it
-// be written. tried are the parts that were attempted.
+// be written. If they are dead instead, the error becomes fsapi.IO. tried are the parts that were attempted.
 func markOutage(b *Batch, err error, tried []*partWriter) error {
 	set, ok := b.store.o.Drives.(*DriveSet)
 	if !ok || b.plan != nil || b.repack || drive.IsBackground(b.ctx) || b.ctx.Err() != nil || errors.Is(err, fsapi.Fenced) {
@@ -71,6 +77,7 @@ func markOutage(b *Batch, err error, tried []*partWriter) error {
 	case failure != fsapi.FailureFull:
 		return err
 	}
+	down := 0 // copies that lack working drives
 	for _, c := range b.class.Copies {
 		returning := map[fsapi.DriveID]bool{} // false: it has failed in another way
 		for _, i := range set.unavailable(c.Tier) {
@@ -99,6 +106,12 @@ func markOutage(b *Batch, err error, tried []*partWriter) error {
 		if lacking == nil || fsapi.FailureOf(lacking) == fsapi.FailureUnavailable {
 			return outage
 		}
+		if errors.As(lacking, new(drivesDownError)) {
+			down++
+		}
+	}
+	if len(tried) == 0 && down == len(b.class.Copies) { // "no space left" would make the user delete files
+		return fsapi.Errorf(fsapi.IO, "%s", err.Error())
 	}
 	return err
 }
