@@ -1,7 +1,6 @@
 package datadir
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"net/url"
@@ -17,7 +16,6 @@ import (
 	objecturl "github.com/strakefs/strake/internal/backend/object/url"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/store/billing"
 )
 
@@ -95,17 +93,14 @@ func (n *Node) OpenSharedDir(ctx context.Context, mode Mode) error {
 				return err
 			}
 		}
-		return n.dropCache()
+		return n.setCacheAside()
 	case err != nil:
 		return err
 	}
 	if err := n.requirePassword(data); err != nil {
 		return err
 	}
-	if cached, err := osfs.ReadFile(n.FS, n.Dir.Keyring()); err == nil && bytes.Equal(cached, data) {
-		return nil // the disk may be full
-	}
-	return fsapi.Wrap(fsapi.IO, osfs.ReplaceFile(n.FS, n.Dir.Keyring(), data, 0o600), "write "+n.Dir.Keyring())
+	return n.cacheKeyring(data)
 }
 
 // refuseDamagedBucket keeps a bucket that has lost its keyring, or all of its metadata, from being taken for a new one (D27).
@@ -186,15 +181,6 @@ func (n *Node) refuseCache() error {
 	return nil
 }
 
-// dropCache removes the cached keyring. The bucket has none, so the cached one belongs to another bucket.
-func (n *Node) dropCache() error {
-	err := n.FS.Remove(n.Dir.Keyring())
-	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return fsapi.Wrap(fsapi.IO, err, "remove "+n.Dir.Keyring())
-	}
-	return nil
-}
-
 // requirePassword returns fsapi.Unauthorized, with advice, if this machine has no password or key at all to try on
 // the wrapped keyring in data.
 func (n *Node) requirePassword(data []byte) error {
@@ -219,9 +205,12 @@ func (n *Node) requirePassword(data []byte) error {
 }
 
 // TakeOver fences the bucket's previous writer off from the keyring, as the engine does for the metadata. It
-// also removes the marker that a completed load may have left.
+// also adds the keys that only the cache had, and removes the marker that a completed load may have left.
 func (n *Node) TakeOver(ctx context.Context) error {
 	if err := n.Shared.fence(n.Log); err != nil {
+		return err
+	}
+	if err := n.salvageNewerKeyrings(ctx); err != nil {
 		return err
 	}
 	if n.finishedLoad == nil {

@@ -92,7 +92,7 @@ func SalvageKeys(ctx context.Context, n *Node, data []byte) error {
 	defer func() { _ = found.Close() }() // it only wipes
 	added, conflict, err := n.Keys.AddMissing(found)
 	if added {
-		n.Log.Warn("the keyring lacked keys, and has taken them from a copy on a drive or in a backup")
+		n.Log.Warn("the keyring lacked keys, and has taken them from a copy on a drive, in a backup or in the cache")
 	}
 	if err != nil || !conflict {
 		return err
@@ -128,7 +128,7 @@ func keepKeyring(n *Node, data []byte) error {
 	defer n.keeping.Unlock()
 	sum := sha256.Sum256(data)
 	path := fmt.Sprintf("%s.found-%x", n.Dir.Keyring(), sum[:8])
-	n.Log.Warn("a drive has a keyring that cannot be merged with this one: keeping a copy", "file", path)
+	n.Log.Warn("found a keyring that cannot be merged with this one: keeping a copy", "file", path)
 	return fsapi.Wrap(fsapi.IO, osfs.ReplaceFile(n.FS, path, data, 0o600), "write "+path)
 }
 
