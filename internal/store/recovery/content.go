@@ -37,7 +37,7 @@ func (r *rebuild) surveyContent(ctx context.Context, s *staged, reachable []driv
 		default:
 			unreadable[seg.ID] = &s.Gone
 		}
-		if hasDeadFrames := seg.LiveBytes < seg.Payload; !hasDeadFrames {
+		if hasDeadFrames := seg.LiveBytes < seg.Payload; !hasDeadFrames && unreadable[seg.ID] == nil {
 			delete(found, seg.ID)
 		}
 		return true
@@ -45,7 +45,7 @@ func (r *rebuild) surveyContent(ctx context.Context, s *staged, reachable []driv
 	if err != nil || len(unreadable) == 0 {
 		return err
 	}
-	adoptable, err := r.adoptableChunks(ctx, s.meta, listed, found)
+	adoptable, err := r.adoptableChunks(ctx, s.meta, listed, found, unreadable)
 	if err != nil {
 		return err
 	}
@@ -68,9 +68,11 @@ func suffice(parts adopt.Parts, seg *fsapi.Segment) bool {
 }
 
 // adoptableChunks returns the chunks of m that candidates have besides their recorded segments, as after a
-// compaction that m does not know of.
+// compaction that m does not know of. It includes those of an unreadable segment that opens after all: a record loses
+// the layout of its shards when all their drives are replaced.
 func (r *rebuild) adoptableChunks(
 	ctx context.Context, m *meta.Store, from readonly.Drives, candidates map[fsapi.SegmentID]adopt.Parts,
+	unreadable map[fsapi.SegmentID]*FileList,
 ) (_ map[fsapi.ChunkID]bool, err error) {
 	blobs, err := from.Blobs(m, r.Keys, nil)
 	if err != nil {
@@ -84,7 +86,7 @@ func (r *rebuild) adoptableChunks(
 			continue
 		}
 		for _, e := range segment.Directory() {
-			if c, err := m.Chunk(ctx, e.Volume, e.Chunk); err == nil && c.Loc.Segment != id {
+			if c, err := m.Chunk(ctx, e.Volume, e.Chunk); err == nil && (c.Loc.Segment != id || unreadable[id] != nil) {
 				chunks[e.Chunk] = true
 			}
 		}
