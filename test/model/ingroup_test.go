@@ -26,7 +26,7 @@ func (w *world) size() int {
 // default volume has people's folders, and directories that are buckets.
 func (op operation) runsInGroup() bool {
 	return !slices.Contains([]string{sharing, "versions", "users"}, op.feature) &&
-		!slices.Contains([]string{"group-add", "group-remove", "version-puts", "version-delete-oldest", "foreign-objects"}, op.name)
+		!slices.Contains([]string{"group-add", "group-remove", "version-puts", "version-delete-oldest", "foreign-objects", "undo-cluster-rollback"}, op.name)
 }
 
 // leftOut reports whether harness.InGroup keeps an operation out of the stories.

@@ -96,6 +96,10 @@ func TestStories(t *testing.T) {
 	harness.Slow(t)
 	t.Parallel()
 	files, _ := filepath.Glob("testdata/*.story")
+	if harness.Nightly() {
+		slow, _ := filepath.Glob("testdata/nightly/*.story")
+		files = append(files, slow...)
+	}
 	if *storyFlag != "" {
 		files = []string{*storyFlag}
 	}

@@ -183,6 +183,7 @@ var operations = []operation{
 	{name: "backup", feature: "rollbacks", weight: 3, draw: drawNode("running", "running", "off"), run: backUp},
 	{name: "rollback", feature: "rollbacks", weight: 2, draw: drawNode("kill", "stop"), run: rollBack},
 	{name: "undo-rollback", feature: "rollbacks", weight: 1, stores: []string{single, cloud}, draw: drawNode("kill", "stop"), run: undoRollback},
+	{name: "undo-cluster-rollback", stores: []string{cluster}, run: undoRollback},
 	{name: "drive-backup", feature: "rollbacks", weight: 3, stores: oneMachine, draw: drawDrive, run: backUpDrive},
 	{name: "drive-rollback", feature: "rollbacks", weight: 3, stores: oneMachine, draw: drawDrive, run: rollBackDrive},
 	{name: "clone-machine", feature: "rollbacks", weight: 1, stores: withDrives, draw: drawNode(""), run: cloneMachine},

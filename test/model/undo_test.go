@@ -4,6 +4,7 @@ package model
 
 import (
 	"bytes"
+	"os"
 	"strings"
 	"syscall"
 	"time"
@@ -13,7 +14,7 @@ import (
 // ends as s.how says. All files must be as before, and one that was written in between must be in lost+found.
 func undoRollback(w *world, s step) error {
 	const later, between = "/one/newer", "/between"
-	if w.retained(later) {
+	if w.retained(later) || w.furtherGroup != 0 { // each group has a rollback of its own
 		return errSkip
 	}
 	detachRemotes(w)
@@ -27,7 +28,7 @@ func undoRollback(w *world, s step) error {
 	if err := put(w, step{door: "rest", path: later, size: 600_000, salt: 7000 + s.n}); err != nil {
 		return err
 	}
-	if err := end(w, w.front, s.how); err != nil {
+	if err := stopForRestore(w, s.how); err != nil {
 		return err
 	}
 	w.rebuilt, w.restored = true, true
@@ -35,7 +36,10 @@ func undoRollback(w *world, s step) error {
 	if err := tolerateProblems(metaRestore(w, "--at", at.Format(time.RFC3339Nano), "--lose-retained")); err != nil {
 		return err
 	}
-	if err := start(w, w.front); err != nil {
+	if err := setGCDelay(w, false); err != nil {
+		return err
+	}
+	if err := startRestored(w); err != nil {
 		return err
 	}
 	rest, written := restDoor{w}, &file{data: content(8000+s.n, 600_000)}
@@ -48,11 +52,19 @@ func undoRollback(w *world, s step) error {
 	if err := collect(w, s); err != nil {
 		return err
 	}
-	w.front.stop(syscall.SIGTERM)
-	if err := metaRestore(w, "--undo"); err != nil {
+	if err := stopForRestore(w, "stop"); err != nil {
+		return err
+	}
+	if err := setGCDelay(w, true); err != nil {
+		return err
+	}
+	if err = metaRestore(w, "--undo"); w.kind == cluster { // it reports the drives of the other nodes as missing
+		err = tolerateProblems(err)
+	}
+	if err != nil {
 		return violated("undo", "%v", err)
 	}
-	if err := start(w, w.front); err != nil {
+	if err := startRestored(w); err != nil {
 		return err
 	}
 	if err := collect(w, s); err != nil {
@@ -65,6 +77,63 @@ func undoRollback(w *world, s step) error {
 		return err
 	}
 	return readBack(w)
+}
+
+// stopForRestore ends all servers, with how "kill" by force. The leader is the last, and becomes w.front.
+func stopForRestore(w *world, how string) error {
+	leader, err := w.leader()
+	if err != nil {
+		return err
+	}
+	w.front = leader
+	signal := syscall.SIGTERM
+	if how == "kill" {
+		signal = syscall.SIGKILL
+	}
+	if how == "kill" || w.kind == cluster { // the last node can commit nothing
+		if err := syncAll(w); err != nil {
+			return err
+		}
+	}
+	for _, m := range append(except(w.nodes, leader), leader) {
+		m.stop(signal)
+	}
+	return nil
+}
+
+// startRestored starts the server with the restored metadata, and then the other nodes.
+func startRestored(w *world) error {
+	if err := w.front.start(); err != nil || w.kind != cluster {
+		return err
+	}
+	for _, m := range except(w.nodes, w.front) {
+		if err := m.start(); err != nil {
+			return err
+		}
+		w.await("the drive of "+m.name+" is online", func() error { return online(w, m) })
+	}
+	return setVoters(w)
+}
+
+// setGCDelay decides whether a cluster's gc has the usual delay from the next start on. No request can skip it there.
+func setGCDelay(w *world, usual bool) error {
+	const none = "[gc]\ndelay = \"1ms\"\n"
+	if w.kind != cluster {
+		return nil
+	}
+	for _, m := range w.nodes {
+		config, err := os.ReadFile(m.config())
+		if err != nil {
+			return err
+		}
+		if config = bytes.TrimSuffix(config, []byte(none)); !usual {
+			config = append(config, none...)
+		}
+		if err := os.WriteFile(m.config(), config, 0o600); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func metaRestore(w *world, flags ...string) error {
