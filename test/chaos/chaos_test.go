@@ -22,6 +22,7 @@ var (
 	flagScripts   = flag.String("scripts", "testdata/*.chaos", "the scripts of TestScripts")
 	flagSchedules = flag.Uint64("schedules", 1, "how often to run each script, with other IDs and orders of goroutines")
 	flagShrink    = flag.Bool("shrink", false, "shrink failing scripts")
+	flagLog       = flag.Bool("log", false, "print the log of each run")
 	flagOut       = flag.String("out", "", "a directory for the script and log of each failure")
 )
 
@@ -102,7 +103,9 @@ func firstFailure(t *testing.T, s script) (log string, f *failure) {
 		var out bytes.Buffer
 		cryptotest.SetGlobalRandom(t, schedule<<32+uint64(s.store.number("seed")))
 		synctest.Test(t, func(t *testing.T) { f = run(t.Context(), s, schedule, &out) })
-		log = out.String()
+		if log = out.String(); *flagLog {
+			fmt.Print(log)
+		}
 	}
 	return log, f
 }

@@ -24,8 +24,13 @@
 // # Mistakes
 //
 // The operator loses the metadata, restores an older image, rolls back, undoes that, recovers without a drive, returns it
-// and takes it over, with writes and garbage collection in between (operator.go). Content that was acknowledged, and that
-// nobody deleted, must still be at its path, in lost+found, in the quarantine or one undo away (recoverable.go). The
-// exception is content that was only in the metadata (inline, or in the journal), if that metadata was destroyed
-// before its backup or lies more than one restore back.
+// and takes it over (operator.go). With the metadata in a bucket, the operator loses the data directory, restores an older
+// image of it or of the bucket, and accepts the loss of an object that later returns (bucketoperator.go). Any tool may be
+// killed (tool.go). In between, files are written and deleted, garbage is collected, drives are replaced and keys are
+// pruned (maintenance.go).
+//
+// Content that was acknowledged, and that nobody deleted, must still be at its path, in lost+found, in the quarantine or one
+// undo away (recoverable.go). The exception is content that was only in the metadata (inline, or in the journal), if that
+// metadata was destroyed before its backup or lies more than one restore back. An undo must also bring back the files that
+// were deleted after the restore.
 package chaos

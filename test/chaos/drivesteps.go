@@ -172,7 +172,12 @@ func (s *sim) wipeDrive() error {
 	if err := manager.SetState(s.ctx, old.id, drive.Retired); err != nil {
 		return err
 	}
-	d.id, err = manager.Add(s.ctx, api.DriveAdd{Name: d.name, Path: d.where, Tier: d.tier(), DriveLimits: api.DriveLimits{Deadline: callDeadline}})
+	return s.addDrive(d)
+}
+
+func (s *sim) addDrive(d *simDrive) (err error) {
+	req := api.DriveAdd{Name: d.name, Path: d.where, Tier: d.tier(), DriveLimits: api.DriveLimits{Deadline: callDeadline}}
+	d.id, err = s.store.DriveManager.Add(s.ctx, req)
 	return err
 }
 

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"path"
 	"slices"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -36,8 +37,9 @@ func (s *sim) createFile(name string, size int) (vfs.File, []byte, error) {
 }
 
 // writeFile writes and syncs the named file. If that succeeds, its content must never be lost.
-func (s *sim) writeFile() error {
-	name := s.args["file"]
+func (s *sim) writeFile() error { return s.writeNamed(s.args["file"]) }
+
+func (s *sim) writeNamed(name string) error {
 	f, data, err := s.createFile(name, s.args.number("size"))
 	if err != nil {
 		return s.unexcused(err)
@@ -73,8 +75,23 @@ func (s *sim) writePair() error {
 	return s.unexcused(s.store.Local.Unlink(s.ctx, fsapi.Root, fsapi.RootIno, filler))
 }
 
-func (s *sim) deleteFile() error {
-	name := s.args["file"]
+func (s *sim) deleteFile() error { return s.deleteNamed(s.args["file"]) }
+
+// deleteAll deletes the named files that are at their paths, and empties the trash.
+func (s *sim) deleteAll() error {
+	if err := s.beginRewind(); err != nil { // the clients' model includes the trash
+		return err
+	}
+	for _, name := range s.placedFiles() {
+		if err := s.deleteNamed(name); err != nil {
+			return err
+		}
+	}
+	_, err := s.store.Local.EmptyTrash(s.ctx, 0, time.Time{})
+	return s.unexcused(err)
+}
+
+func (s *sim) deleteNamed(name string) error {
 	if _, err := s.lookup(name); err != nil {
 		return volumes.IgnoreNotExist(err)
 	}

@@ -4,9 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
+	"strconv"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/test/stack"
@@ -55,8 +58,7 @@ func (s *sim) upkeepUntil(check func() error) (err error) {
 
 // repairEverything lets upkeep finish its work, and then verifies every part.
 func (s *sim) repairEverything() error {
-	// Rot must be found first, since nothing can be copied from it. This scrub may report that it could not check a wiped drive.
-	if _, err := s.store.Upkeep.Scrub(s.ctx, true); err != nil && !s.recordsWipedDrive() {
+	if err := s.findRot(); err != nil { // first, since nothing can be copied from it
 		return fmt.Errorf("first scrub: %w", err)
 	}
 	if err := s.upkeepUntil(s.checkUpkeepDone); err != nil {
@@ -71,9 +73,33 @@ func (s *sim) repairEverything() error {
 	return inOrder(s.noteRepairs, s.checkPartsIntact)
 }
 
-// recordsWipedDrive reports whether a wiped drive is still one of the store's.
-func (s *sim) recordsWipedDrive() bool {
-	return slices.ContainsFunc(s.drives, func(d *simDrive) bool { return d.wiped && s.store.Drives.Recorded(d.id) })
+// uncheckedParts matches the error of a scrub that has done all it could, and captures the number of parts that it left.
+var uncheckedParts = regexp.MustCompile(`^it left .* in (\d+) replicas or shards unchecked: `)
+
+// findRot runs a deep scrub. A wiped drive that is being replaced is not retired, so the scrub must say that it could
+// not check the parts there. It may leave nothing else.
+func (s *sim) findRot() error {
+	list, err := s.liveSegments()
+	if err != nil {
+		return err
+	}
+	unreachable := 0
+	for i := range list {
+		for _, p := range s.partsOf(&list[i].Segment) {
+			if p.drive.wiped && s.stateOf(p.drive) != drive.Retired {
+				unreachable++
+			}
+		}
+	}
+	_, err = s.store.Upkeep.Scrub(s.ctx, true)
+	if unreachable == 0 {
+		return err
+	}
+	left := uncheckedParts.FindStringSubmatch(fmt.Sprint(err))
+	if !errors.Is(err, fsapi.CodeOutage) || left == nil || left[1] != strconv.Itoa(unreachable) {
+		return errors.Join(fmt.Errorf("it must leave exactly the %d parts on wiped drives unchecked", unreachable), err)
+	}
+	return nil
 }
 
 func (s *sim) liveSegments() ([]meta.SegmentUse, error) {

@@ -27,8 +27,8 @@ type generator struct {
 	missing  string // the drive that the last recovery left out
 }
 
-// generate returns the script of a seed. A third of the stores keep their metadata in a bucket. For another third,
-// the last two fifths of the steps are an operator's mistakes.
+// generate returns the script of a seed. A third of the stores keep their metadata in a bucket. For half of each
+// kind, the last two fifths of the steps are an operator's mistakes.
 func generate(seed uint64, steps int) script {
 	r := newRand(seed)
 	warm := pick(r, 4, 4, 4, 4, 8, 8, 8, 16)
@@ -37,11 +37,11 @@ func generate(seed uint64, steps int) script {
 		"seed": fmt.Sprint(seed), "engine": "pebble", "warm": strconv.Itoa(warm), "copies": pick(r, g.policies...),
 		"cipher": pick(r, fsapi.CipherNone, fsapi.CipherAES256GCM, fsapi.CipherXChaCha20).String(),
 	}}
-	firstMistake := steps
-	switch seed % 3 {
-	case 0:
-		s.store["engine"] = "bucket"
-	case 1:
+	firstMistake, restore := steps, "rollback"
+	if seed%3 == 0 {
+		s.store["engine"], restore = "bucket", "accept-loss"
+	}
+	if seed%3 == 1 || seed%6 == 3 {
 		firstMistake = steps * 3 / 5
 	}
 	var ordinary, mistakes []operation
@@ -51,18 +51,38 @@ func generate(seed uint64, steps int) script {
 			mistakes = append(mistakes, slices.Repeat([]operation{o}, o.mistakeWeight)...)
 		}
 	}
+	var planned []string // the next operations
 	for i := range steps {
 		from := ordinary
 		if i >= firstMistake {
 			from = mistakes
 		}
 		o := pick(r, from...)
-		if i == firstMistake { // so that there is something to go back to
-			o, _ = operationNamed("mark")
+		if i == firstMistake { // so that there is something to go back to, and something to lose
+			planned = []string{"write", "pack", "mark", "write"}
+			if r.IntN(2) == 0 { // no other mistake has weakened the checks yet
+				planned = append(planned, restore)
+			}
+		}
+		if len(planned) > 0 {
+			o, _ = operationNamed(planned[0])
+			planned = planned[1:]
+		}
+		if o.name == restore && r.IntN(3) > 0 {
+			planned = g.lateUndo(o)
 		}
 		s.steps = append(s.steps, g.step(o))
 	}
 	return s
+}
+
+// lateUndo returns operations that endanger the undo of a restore, and then that undo. Chance alone seldom orders them so.
+func (g *generator) lateUndo(restore operation) []string {
+	names := []string{pick(g.rng, "write", "delete", "delete-all", "delete-all"), "gc", pick(g.rng, "swap-drive", "swap-drive", "prune-keys", "upkeep"), "gc"}
+	if restore.name == "accept-loss" {
+		names = append(names, "return-object")
+	}
+	return append(names, "undo")
 }
 
 func (g *generator) step(o operation) step {
@@ -74,8 +94,11 @@ func (g *generator) step(o operation) step {
 	if o.flags&killable != 0 && g.rng.IntN(16) == 0 {
 		a["kill"] = strconv.Itoa(1 + g.rng.IntN(5<<g.rng.IntN(8)))
 	}
-	if o.flags&runsTool != 0 && g.rng.IntN(4) == 0 {
-		a["kill"] = strconv.Itoa(1 + g.rng.IntN(600))
+	if o.flags&runsTool != 0 && g.rng.IntN(3) == 0 {
+		a["kill"] = strconv.Itoa(1 + g.rng.IntN(1000)) // a restore of four drives makes about 750 calls
+		if (o.name == "rollback" || o.name == "undo") && g.rng.IntN(2) == 0 {
+			a["then"] = "start"
+		}
 	}
 	return step{o.name, a}
 }
@@ -124,6 +147,10 @@ func (g *generator) wipe() args {
 	return args{"drive": pick(g.rng, g.drives...), "kind": pick(g.rng, "replace", "retire")}
 }
 
+func (g *generator) swap() args {
+	return args{"drive": pick(g.rng, g.drives...), "kind": pick(g.rng, "replace", "evacuate")}
+}
+
 func (g *generator) driveState() args {
 	state := pick(g.rng, drive.Online, drive.Online, drive.Draining, drive.Draining, drive.Retired, drive.ReadOnly)
 	return args{"drive": pick(g.rng, g.drives...), "state": state.String()}
@@ -147,7 +174,11 @@ func (g *generator) newMark() args {
 }
 
 func (g *generator) oldMark() args {
-	return args{"name": pick(g.rng, g.marks...)}
+	return args{"name": pick(g.rng, g.marks[len(g.marks)-1], pick(g.rng, g.marks...))}
+}
+
+func (g *generator) bucketImage() args {
+	return args{"name": g.oldMark()["name"], "kind": pick(g.rng, "take-over", "take-over", "wait")}
 }
 
 func (g *generator) fileAndDrive() args {

@@ -90,14 +90,21 @@ func operations() []operation {
 		{"reencrypt", 2, 1, killable, (*sim).reencrypt, (*g).urgency},
 
 		// The operator.
-		{"mark", 4, 5, pebbleOnly, (*sim).mark, (*g).newMark},
+		{"mark", 4, 5, 0, (*sim).mark, (*g).newMark},
 		{"lose-metadata", 1, 2, runsTool | pebbleOnly, (*sim).loseMetadata, nil},
 		{"crash-and-lose-metadata", 0, 3, runsTool | pebbleOnly, (*sim).crashAndLoseMetadata, (*g).newFile},
-		{"restore-image", 0, 4, pebbleOnly, (*sim).restoreImage, (*g).oldMark},
+		{"restore-image", 0, 4, 0, (*sim).restoreImage, (*g).oldMark},
 		{"rollback", 0, 6, runsTool | pebbleOnly, (*sim).rollBack, (*g).oldMark},
-		{"undo", 0, 5, pebbleOnly, (*sim).undo, nil},
+		{"undo", 0, 5, runsTool, (*sim).undo, nil},
 		{"recover-without", 0, 4, runsTool | pebbleOnly, (*sim).recoverWithout, (*g).fileAndDrive},
 		{"return-drive", 0, 6, pebbleOnly, (*sim).returnDrives, nil},
-		{"take-over", 0, 4, pebbleOnly, (*sim).takeOverDrive, (*g).lastDrive},
+		{"take-over", 0, 4, 0, (*sim).takeOverDrive, (*g).lastDrive},
+		{"lose-data-dir", 0, 3, bucketOnly, (*sim).loseDataDir, (*g).newFile},
+		{"restore-bucket", 0, 4, bucketOnly, (*sim).restoreBucket, (*g).bucketImage},
+		{"accept-loss", 0, 7, runsTool | bucketOnly, (*sim).acceptLoss, (*g).newFile},
+		{"return-object", 0, 4, bucketOnly, (*sim).returnObjects, nil},
+		{"delete-all", 0, 1, 0, (*sim).deleteAll, nil},
+		{"swap-drive", 0, 1, 0, (*sim).swapDrive, (*g).swap},
+		{"prune-keys", 0, 1, killable, (*sim).pruneKeys, nil},
 	}
 }

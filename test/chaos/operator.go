@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"testing/synctest"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
@@ -28,15 +29,18 @@ type operatorState struct {
 	// inMetadata has the named files whose content was partly inline or in the journal when they were last at their paths.
 	inMetadata map[string]bool
 	// undoRestores has the files that an undo must put back at their paths; nil: it may be refused.
-	undoRestores []string
+	undoRestores map[string][]byte
+	// awayObjects were taken out of the metadata's bucket. An undo may be refused until they return.
+	awayObjects objects
 }
 
 // mark is a moment to which the operator may go back.
 type mark struct {
 	time    time.Time
-	image   *osfstest.Mem // of the system disk, taken while the server ran
-	files   []string      // at their paths
-	rewinds int           // before it
+	image   *osfstest.Mem      // of the system disk, taken while the server ran
+	bucket  map[string]objects // of the metadata, likewise; nil: there is none
+	files   []string           // at their paths
+	rewinds int                // before it
 }
 
 // placedFiles returns the named files that are at their paths.
@@ -44,14 +48,26 @@ func (s *sim) placedFiles() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(s.files)), func(name string) bool { return s.operator.displaced[name] })
 }
 
-func (s *sim) mark() error {
+// placedContent is placedFiles with their content.
+func (s *sim) placedContent() map[string][]byte {
+	files := maps.Clone(s.files)
+	maps.DeleteFunc(files, func(name string, _ []byte) bool { return s.operator.displaced[name] })
+	return files
+}
+
+func (s *sim) mark() (err error) {
 	if err := s.syncMeta(); err != nil {
 		return err
 	}
 	time.Sleep(time.Second)
-	s.operator.marks[s.args["name"]] = mark{
-		time: time.Now(), image: cloneDisk(s.disks.system), files: s.placedFiles(), rewinds: s.operator.rewinds,
+	synctest.Wait()
+	m := mark{time: time.Now(), image: cloneDisk(s.disks.system), files: s.placedFiles(), rewinds: s.operator.rewinds}
+	if s.metaBucket != nil {
+		if m.bucket, err = s.metaBucket.image(s.ctx); err != nil {
+			return err
+		}
 	}
+	s.operator.marks[s.args["name"]] = m
 	time.Sleep(time.Second)
 	return s.unexcused(s.store.Backups.Flush(s.ctx))
 }
@@ -105,6 +121,7 @@ func (s *sim) giveUpUndo() {
 func (s *sim) endRewind(required []string) error {
 	s.operator.rewinds++
 	s.operator.restarts = 0
+	time.Sleep(time.Second) // an undo tells later files by their ctime
 	if err := s.start(); err != nil {
 		return err
 	}
@@ -114,28 +131,6 @@ func (s *sim) endRewind(required []string) error {
 		s.operator.displaced[name] = !present && !slices.Contains(required, name)
 	}
 	return s.checkFiles()
-}
-
-func (s *sim) logEvent(e api.FsckEvent) error {
-	if e.Problem != "" {
-		s.logf("the tool reports: %s", e.Problem)
-	}
-	return nil
-}
-
-// runTool runs an offline tool. If the step kills it, the operator runs it again.
-func (s *sim) runTool(tool func(store.Options) error) error {
-	if calls := s.args.number("kill"); calls > 0 {
-		o := s.launch()
-		kill := s.armKill(calls)
-		err := tool(o)
-		finished := !s.proc.dead.Load()
-		kill()
-		if finished {
-			return err
-		}
-	}
-	return tool(s.launch())
 }
 
 // rebuild removes the metadata, and runs 'strake fsck --rebuild' with the drives that respond.
@@ -156,24 +151,6 @@ func (s *sim) rebuild() error {
 		req.Machine = o.Machine
 		return recovery.Rebuild(s.ctx, teststore.Opener(o), o.Config, req, s.logEvent)
 	})
-}
-
-// metaRestore stops the server, and runs 'strake meta restore'. If that refuses, it starts the server again, in which
-// nothing may have changed.
-func (s *sim) metaRestore(req recovery.RestoreRequest) (refusal, err error) {
-	if err := s.stop(); err != nil {
-		return nil, err
-	}
-	err = s.runTool(func(o store.Options) error {
-		req.Machine = o.Machine
-		_, err := recovery.MetaRestore(s.ctx, teststore.Opener(o), o.Config, req, s.logEvent)
-		return err
-	})
-	if kind := fsapi.KindOf(err); kind == fsapi.NotExist || kind == fsapi.Conflict {
-		s.logf("refused: %v", err)
-		return err, inOrder(s.start, s.checkFiles)
-	}
-	return nil, err
 }
 
 // loseMetadata deletes the metadata after a clean stop. The drives have all of it, so nothing may be lost.
@@ -240,6 +217,14 @@ func (s *sim) restoreImage() error {
 		return err
 	}
 	s.disks.system = m.image
+	if s.metaBucket != nil { // the disk has only a cache
+		return inOrder(s.start, s.checkFiles)
+	}
+	return s.startOnImage(m)
+}
+
+// startOnImage starts the server after an image from a mark has overwritten the metadata.
+func (s *sim) startOnImage(m mark) error {
 	s.giveUpUndo()
 	var required []string
 	if m.rewinds == s.operator.rewinds {
@@ -248,7 +233,7 @@ func (s *sim) restoreImage() error {
 	if err := s.endRewind(required); err != nil {
 		return err
 	}
-	s.giveUpUndo() // the newer metadata went with the disk
+	s.giveUpUndo() // the newer metadata is gone
 	return nil
 }
 
@@ -265,7 +250,7 @@ func (s *sim) rollBack() error {
 		return err
 	}
 	s.giveUpUndo()
-	s.operator.undoRestores = s.placedFiles()
+	s.operator.undoRestores = s.placedContent()
 	if maybeAbandoned := m.rewinds != s.operator.rewinds; maybeAbandoned {
 		return s.endRewind(nil)
 	}
@@ -282,13 +267,18 @@ func (s *sim) undo() error {
 	switch {
 	case err != nil:
 		return err
-	case refusal != nil && required != nil:
+	case refusal != nil && required != nil && s.operator.awayObjects == nil:
 		return fmt.Errorf("the undo was refused: %w", refusal)
 	case refusal != nil:
 		return nil
 	}
-	s.operator.undoRestores = s.placedFiles()
-	return s.endRewind(required)
+	s.operator.undoRestores = s.placedContent()
+	// The undo also brings back the files that were deleted since the restore. Later restores need not keep those.
+	undeleted := maps.Clone(s.files)
+	maps.Copy(s.files, required)
+	err = s.endRewind(slices.Collect(maps.Keys(required)))
+	s.files = undeleted
+	return err
 }
 
 // returnDrives connects the drives that a recovery has left out.

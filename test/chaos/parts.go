@@ -88,14 +88,19 @@ func (s *sim) readPart(p part) ([]byte, error) {
 		}
 		return data, err
 	}
-	o, _, err := p.drive.bucket.Head(s.ctx, p.name)
+	return readObject(s.ctx, p.drive.bucket, p.name)
+}
+
+// readObject returns the content of an object, or nil if it is missing.
+func readObject(ctx context.Context, b *objmem.Bucket, key string) ([]byte, error) {
+	o, _, err := b.Head(ctx, key)
 	if errors.Is(err, fsapi.NotExist) {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	body, _, err := p.drive.bucket.Get(s.ctx, p.name, 0, o.Size)
+	body, _, err := b.Get(ctx, key, 0, o.Size)
 	if err != nil {
 		return nil, err
 	}

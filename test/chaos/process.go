@@ -35,6 +35,8 @@ type process struct {
 	logFault atomic.Pointer[logFault]
 	meta     atomic.Pointer[meta.Store] // nil until the store is open
 	uploads  *provider.Memory
+	// gaveVerdict says that a tool has reported the end of its check.
+	gaveVerdict atomic.Bool
 	// noStrays says that no request arrives after the process has given it up.
 	noStrays bool
 

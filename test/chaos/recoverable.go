@@ -24,6 +24,7 @@ func (s *sim) checkRecoverable() error {
 		{"returning all drives", s.returnDrives},
 		{"taking all drives over", s.takeOverAll},
 		{"restoring the quarantine", s.restoreQuarantine},
+		{"returning all objects", s.returnObjects},
 		{"an undo", s.undo},
 		{"restoring the quarantine again", s.restoreQuarantine},
 	} {

@@ -132,6 +132,9 @@ func (s *sim) pack() error {
 }
 
 func (s *sim) gc() error {
+	if s.operator.rewound { // no time passes between most of these steps, so deleted files would keep their content
+		s.store.Local.ReclaimNow()
+	}
 	r, err := s.store.Upkeep.GC(s.ctx, upkeep.GCOptions{SkipDelay: s.skipDelay(), Defrag: s.oneIn(2)})
 	if skipped := r.Skipped(); err == nil && len(skipped) > 0 && !s.degraded() {
 		return fmt.Errorf("gc skipped deletions in a healthy store: %+v", skipped)
