@@ -77,13 +77,16 @@ func (s *Layers) GC(ctx context.Context) error {
 	if _, err := s.Upkeep.Pack(ctx); err != nil {
 		return fmt.Errorf("pack: %w", err)
 	}
-	for range 10 {
+	for pass := range 10 {
 		r, err := s.Upkeep.GC(ctx, upkeep.GCOptions{SkipDelay: true, Quarantine: upkeep.ReleaseQuarantine})
 		if err != nil {
 			return fmt.Errorf("gc: %w", err)
 		}
 		if d := r.Skipped(); len(d) > 0 {
 			return fmt.Errorf("gc has doubts: %+v", d)
+		}
+		if pass == 0 && r.Orphans.Quarantined+r.Orphans.Waiting > 0 { // a release spares what it has only just found
+			continue
 		}
 		if r.Swept == 0 && r.Collect.Condemned == 0 && r.Collect.Deleted == 0 && r.Orphans.Deleted == 0 {
 			return nil
