@@ -51,7 +51,11 @@ func (r *rebuild) surveyContent(ctx context.Context, s *staged, reachable []driv
 	}
 	for _, list := range []*FileList{&s.Gone, &s.Unchecked} {
 		lacking := func(chunk fsapi.ChunkID, in fsapi.SegmentID) bool { return unreadable[in] == list && !adoptable[chunk] }
-		if err := s.meta.FilesWithChunks(ctx, lacking, list.addAffected); err != nil {
+		add := func(f meta.AffectedFile) bool {
+			f.Volume = r.volumeName(f.Volume)
+			return list.addAffected(f)
+		}
+		if err := s.meta.FilesWithChunks(ctx, lacking, add); err != nil {
 			return err
 		}
 	}
