@@ -16,7 +16,7 @@ type rescuer func(meta.Volume, *meta.RemainingFile) (volume string)
 
 // compare adds to the plan the files, snapshots and volumes of present that s lacks. It first offers each file to rescue, unless that
 // is nil.
-func (s *staged) compare(ctx context.Context, present *state, rescue rescuer) error {
+func (r *rebuild) compare(ctx context.Context, s *staged, present *state, rescue rescuer) error {
 	loss, err := meta.RetainedLostByRestore(ctx, present.engine, s.engine)
 	if s.RetainedLost, s.Retained = s.RetainedLost+loss.Count, append(s.Retained, loss.Names...); err != nil {
 		s.Note = uncomparedNote(err)
@@ -24,15 +24,15 @@ func (s *staged) compare(ctx context.Context, present *state, rescue rescuer) er
 	err = meta.Carry{From: present.view, To: s.meta}.ChangedFiles(ctx, func(v meta.Volume, f *meta.RemainingFile) error {
 		if rescue != nil {
 			if volume := rescue(v, f); volume != "" {
-				s.Rescued.add(pathOf(f), volume)
+				s.Rescued.add(pathOf(f), r.volumeName(volume))
 				return nil
 			}
 		}
-		s.Dropped.add(pathOf(f), v.Name)
+		s.Dropped.add(pathOf(f), r.volumeName(v.Name))
 		return nil
 	})
 	if err == nil {
-		err = s.compareVolumes(ctx, present.meta)
+		err = r.compareVolumes(ctx, s, present.meta)
 	}
 	if errors.Is(err, fsapi.Corrupt) { // damage is a usual reason for a restore, and must not prevent it
 		s.Warnings = append(s.Warnings, "the list of later files is incomplete: "+err.Error())
@@ -41,7 +41,7 @@ func (s *staged) compare(ctx context.Context, present *state, rescue rescuer) er
 	return err
 }
 
-func (s *staged) compareVolumes(ctx context.Context, present *meta.Store) error {
+func (r *rebuild) compareVolumes(ctx context.Context, s *staged, present *meta.Store) error {
 	restored, err := volumeNames(ctx, s.meta)
 	if err != nil {
 		return err
@@ -56,7 +56,7 @@ func (s *staged) compareVolumes(ctx context.Context, present *meta.Store) error 
 		}
 		var kept []meta.Snapshot
 		if restored[v.ID] == "" {
-			s.DroppedVolumes.addName(fmt.Sprintf("%q", v.Name))
+			s.DroppedVolumes.addName(fmt.Sprintf("%q", r.volumeName(v.Name)))
 		} else if kept, err = s.meta.Snapshots(ctx, v.ID); err != nil {
 			return err
 		}
@@ -68,7 +68,7 @@ func (s *staged) compareVolumes(ctx context.Context, present *meta.Store) error 
 			// Two histories may give one id to different snapshots.
 			same := func(o meta.Snapshot) bool { return o.ID == snap.ID && o.Created.Equal(snap.Created) && !o.Deleting }
 			if !snap.Deleting && !slices.ContainsFunc(kept, same) {
-				s.DroppedSnapshots.add(snap.Name, v.Name)
+				s.DroppedSnapshots.add(snap.Name, r.volumeName(v.Name))
 			}
 		}
 	}

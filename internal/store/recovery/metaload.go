@@ -87,7 +87,7 @@ func (r *rebuild) adjustLoaded(ctx context.Context, s *staged) error {
 	if err := r.carry(ctx, s, carrying{selected: isCarried, locations: true}); err != nil {
 		return err
 	}
-	if err := s.compare(ctx, r.present, nil); err != nil {
+	if err := r.compare(ctx, s, r.present, nil); err != nil {
 		return err
 	}
 	dropped := s.Dropped.Count + s.DroppedSnapshots.Count + s.DroppedVolumes.Count

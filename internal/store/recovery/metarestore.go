@@ -185,7 +185,7 @@ func (r *rebuild) compareWithPresent(ctx context.Context, s *staged) error {
 			return err
 		}
 	}
-	if err := s.compare(ctx, r.present, nil); err != nil {
+	if err := r.compare(ctx, s, r.present, nil); err != nil {
 		return err
 	}
 	if err := r.abandon(ctx, s, r.visible.drives()); err != nil {
@@ -200,10 +200,10 @@ func (r *rebuild) abandonImage(ctx context.Context, s *staged) error {
 	if diverged, err := r.imageHasDiverged(ctx); err != nil || !diverged {
 		return err
 	}
-	s.undo = &undoRecord{AsOf: s.As, Kept: filepath.Base(r.replacedMeta())}
+	s.undo = &undoRecord{AsOf: s.As, Kept: filepath.Base(r.replacedMeta()), KeptAccess: s.keptAccess}
 	s.Warnings = append(s.Warnings, "the data directory and the drives have different histories. An undo leads to that of the data directory; "+
 		"for the other, use --at "+r.present.stamp.Time().UTC().Format(time.RFC3339Nano))
-	return s.compare(ctx, r.image, nil)
+	return r.compare(ctx, s, r.image, nil)
 }
 
 // adjustChosen ends procedure.adjust for MetaRestore.

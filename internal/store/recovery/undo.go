@@ -37,7 +37,7 @@ type undoRecord struct {
 	InBucket bool `json:"in_bucket,omitempty"`
 	// Origin is the URL of the bucket that the store has left by the restore.
 	Origin string `json:"origin,omitempty"`
-	// Backups have more of the abandoned history than the drives.
+	// Backups have the abandoned history, if the drives do not.
 	Backups []string `json:"backups,omitempty"`
 	// Epoch is that of the abandoned history's log in Backups, or else on the drives; 0: they had none.
 	Epoch uint64 `json:"epoch,string,omitempty"`
@@ -70,7 +70,11 @@ func (r *rebuild) abandon(ctx context.Context, s *staged, from []drive.Drive) er
 		s.undo = &rec
 		return nil
 	}
-	if r.present != nil && r.present.backup {
+	if unread := r.origin.url != "" && r.origin.keyring == nil; unread { // it may have later revocations than any copy
+		rec.KeptAccess = false
+	}
+	drivesLackLog := r.origin.url != "" || r.newestHead(ctx, from).Epoch == 0
+	if drivesLackLog && r.present != nil && r.present.backup {
 		from = r.backups
 		for _, d := range from {
 			rec.Backups = append(rec.Backups, d.Info().Where)
@@ -263,7 +267,7 @@ func (u *undo) loadFormer(ctx context.Context, s *staged) error {
 			err := fsapi.Errorf(fsapi.NotExist, "%v. Nothing was changed. Put that object back, and repeat the command", loss.Err)
 			return errors.Join(err, former.close())
 		}
-		s.Gap, s.journalGap = loss.Err.Error(), loss.Err // a further gap
+		s.Gap, s.journalGap, s.later = loss.Err.Error(), loss.Err, loss.Later // a further gap
 		if err := u.problem(s.Gap); err != nil {
 			return errors.Join(err, former.close())
 		}
@@ -329,6 +333,9 @@ func (u *undo) adjust(ctx context.Context, s *staged) error {
 	if err := u.expectNewerContent(ctx, s); err != nil {
 		return err
 	}
+	if err := s.revokeAsLater(ctx); err != nil {
+		return err
+	}
 	decided, err := u.mergeAccess(ctx, s)
 	if err != nil {
 		return err
@@ -355,7 +362,7 @@ func (u *undo) adjust(ctx context.Context, s *staged) error {
 		return err
 	}
 	copies := &lateFiles{meta: s.meta, dir: "before-undo-" + datadir.Timestamp(u.Clock.Now())}
-	err = s.compare(ctx, u.present, func(v meta.Volume, f *meta.RemainingFile) string {
+	err = u.compare(ctx, s, u.present, func(v meta.Volume, f *meta.RemainingFile) string {
 		if !f.Ctime.After(u.last.Time) { // the restore has brought it back, and nobody has changed it since
 			return ""
 		}
