@@ -52,6 +52,7 @@ func (gc *collector) QuarantinedOn(ctx context.Context, id fsapi.DriveID) (left 
 		switch to, tried := q.CopiedTo[id]; {
 		case q.Cause == meta.CauseForeign:
 			left.Foreign += q.Bytes[id]
+		case tried && to == 0 && q.Cause == meta.CauseCrash: // it gives way to a lack of space anyway, and stays on the old disk
 		case tried && to == 0:
 			left.Stuck += q.Bytes[id]
 		case !gc.isCopiedOff(q, id):
