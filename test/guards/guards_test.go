@@ -18,7 +18,7 @@ type guard struct {
 	// code occurs once in its file. Within it, « and » enclose the condition.
 	code string
 	off  bool   // the value of the condition that removes the guard
-	test string // of package upkeep, which must then fail
+	test string // must then fail; see testsOf
 }
 
 const backend = "../../internal/backend"
@@ -68,9 +68,25 @@ var guards = map[string][]guard{
 		{"space is short", "«n > c.Avail»", true, "TestRepeatedCrashesDoNotFillADrive"},
 		{"latest crash", "«l.quarantine.Restart == latest»", false, "TestRepeatedCrashesDoNotFillADrive"},
 	},
+	"kv/bucket/garbage.go": {
+		{"replaced history stays", "if «s.chain.keepCurrent» {", false, "TestReplacedHistoryStays"},
+		{"its tables stay", "case «t.ref.epoch <= keptEpoch»:", false, "TestReplacedHistoryStays"},
+	},
+	"checkpoint/abandoned.go": {
+		{"pinned history stays", "if «!j.s.pinExpired(pin)» {", false, "TestAbandonedEpochIsKeptForItsTime"},
+		{"unwritten pin counts", "if «s.o.UnwrittenPins == nil» {", true, "TestAbandonedEpochIsKeptForItsTime"},
+	},
 	"meta/segment.go": {
 		{"no tombstone in quarantine", "if «!quarantined»", true, "TestDeleterNeedsProof"},
 	},
+}
+
+// testsOf returns the package that tests the guards of a file.
+func testsOf(file string) string {
+	if dir := filepath.Dir(file); dir != "blob" && dir != "meta" {
+		return dir
+	}
+	return "blob/upkeep"
 }
 
 // switchSource lets one test binary serve for all guards.
@@ -128,23 +144,24 @@ func TestEachGuardHasATest(t *testing.T) {
 	}
 	data, err := json.Marshal(overlay)
 	must(t, err)
-	overlayFile, binary := filepath.Join(temp, "overlay.json"), filepath.Join(temp, "upkeep.test")
+	overlayFile := filepath.Join(temp, "overlay.json")
 	must(t, os.WriteFile(overlayFile, data, 0o600))
-	if out, err := exec.Command("go", "test", "-c", "-vet=off", "-overlay", overlayFile, "-o", binary, backend+"/blob/upkeep").CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	run := func(test, off string) string {
+	run := func(binary, test, off string) string {
 		cmd := exec.Command(binary, "-test.v", "-test.timeout", "2m", "-test.run", "^"+test+"$")
 		cmd.Env = append(os.Environ(), "GUARD_OFF="+off)
 		out, _ := cmd.CombinedOutput() // the verdict is in the output
 		return string(out)
 	}
-	for _, list := range guards {
+	for file, list := range guards {
+		binary := filepath.Join(temp, filepath.Base(testsOf(file))+".test")
+		if out, err := exec.Command("go", "test", "-c", "-vet=off", "-overlay", overlayFile, "-o", binary, backend+"/"+testsOf(file)).CombinedOutput(); err != nil {
+			t.Fatalf("%v\n%s", err, out)
+		}
 		for _, g := range list {
-			if out := run(g.test, ""); !strings.Contains(out, "--- PASS: "+g.test+" ") {
+			if out := run(binary, g.test, ""); !strings.Contains(out, "--- PASS: "+g.test+" ") {
 				t.Errorf("%s does not pass with all guards:\n%s", g.test, out)
 			}
-			if !strings.Contains(run(g.test, g.name), "--- FAIL: "+g.test+" ") {
+			if !strings.Contains(run(binary, g.test, g.name), "--- FAIL: "+g.test+" ") {
 				t.Errorf("%s does not fail without the guard %q", g.test, g.name)
 			}
 		}
