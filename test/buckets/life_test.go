@@ -106,6 +106,7 @@ func testLifeAsDrive(t *testing.T) {
 		return nil
 	})
 	first.destroy()
+	second.run("quarantine", "release", "--yes") // until then, the first server's newer history keeps its data (D32)
 	f.collect(second, prefix)
 
 	second.destroy()
