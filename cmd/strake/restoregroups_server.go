@@ -55,9 +55,9 @@ func (r *restorer) refuseNewerVoter(number uint32) error {
 }
 
 // askedCluster reports whether a recovery of a further group is spared the long wait for an idle leader's sign of life:
-// the same command has waited for that of group 0, or this node is not cut off from the cluster.
+// the same command has waited for that of group 0.
 func (g *globals) askedCluster(survivors *agent.Survivors, group uint32) bool {
-	return group != 0 && (g.group == nil || survivors.Quorum(0).Healthy)
+	return group != 0 && g.group == nil && !survivors.Quorum(0).Healthy
 }
 
 // skips reports whether a group is skipped because it is healthy. It prints a note for a healthy group.

@@ -31,6 +31,10 @@ func TestTrialReachesOnlyBucket(t *testing.T) {
 	spare.refused("still runs, and uses", "meta", "restore", "--from", backup, "--password-file", password)
 	spare.refused("still runs, and uses", "fsck", "--rebuild", "--drive", bucket, "--password-file", password)
 	spare.refused("still runs, and uses", "recover", kit, "--yes")
+	harness.Until(t, "the idle leader says how often it reads the knock", func() bool {
+		mark, _ := os.ReadFile(filepath.Join(strings.TrimPrefix(bucket, "file://"), "claim", "generation"))
+		return strings.Contains(string(mark), "idle_poll_ns")
+	})
 	lone := allBut(all, leader)[0]
 	lone.stop()
 	lone.ns.IP("link set eth0 down")
@@ -226,5 +230,8 @@ func TestTrialLeavesBackups(t *testing.T) {
 		t.Errorf("the backups have changed from\n%s to\n%s", history, now)
 	}
 	spare.run("meta", "backup", "--to", place)
+	if pins, _ := filepath.Glob(strings.TrimPrefix(place, "file://") + "/meta/pin/*"); len(pins) == 0 {
+		t.Error("the last backup of the original is not pinned")
+	}
 	spare.statusHas("keeps its backups there", false)
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -261,13 +262,18 @@ func TestOtherVersionRecovered(t *testing.T) {
 		m.kill()
 	}
 	leader.run("cluster", "recover", "--alone")
+	state, _ := os.ReadFile(datadir.Layout{Path: leader.data}.Voter())
+	hasEra := regexp.MustCompile(`"term": ?\d{10}`).Match(state) // without one, as in 0.17.0, old voters are merely demoted
 	leader.start()
 	n.home(leader)
 	others := allBut(all, leader)
 	others[0].other = this // this one meets the recovery only after its upgrade
 	for _, m := range others {
 		m.start()
-		harness.Until(t, "an old voter puts its log aside", m.gaveUpLog)
+		harness.Until(t, "an old voter gives up its log", func() bool {
+			_, err := os.Stat(filepath.Join(m.data, "raft"))
+			return m.gaveUpLog() || !hasEra && os.IsNotExist(err)
+		})
 	}
 	leader.drives(3)
 	leader.prints("in sync", "cluster", "voters", "n1", "n2", "n3")

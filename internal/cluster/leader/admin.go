@@ -220,6 +220,9 @@ func (a *Admin) decommission(ctx context.Context, m member.Member) (out api.Clus
 			if why := a.o.Drives.LastFailure(ctx, rec.ID); why != "" {
 				text += " (" + why + ")"
 			}
+			if quarantined, _ := a.quarantinedOn(ctx, rec.ID); quarantined > 0 { // leftToMove has reported an error
+				text += " (" + releaseAdvice + ")"
+			}
 			left, bytes = append(left, text), bytes+size
 		}
 	}
@@ -378,9 +381,21 @@ func (a *Admin) onlyOnNode(ctx context.Context, drives []fsapi.DriveID) func(fun
 // quarantined data while the drive is open (D32).
 func (a *Admin) leftToMove(ctx context.Context, id fsapi.DriveID) (held bool, bytes int64, err error) {
 	segments, bytes, err := a.upkeep.CountSegmentsOn(ctx, id)
-	if err != nil || a.drives.OpenError(id) != nil || !a.drives.Set.State(id).Readable() {
-		return segments > 0, bytes, err
+	if err != nil {
+		return false, 0, err
 	}
-	quarantined, err := a.upkeep.QuarantinedOn(ctx, id)
-	return segments > 0 || quarantined.Pending > 0, bytes + quarantined.Pending, err
+	quarantined, err := a.quarantinedOn(ctx, id)
+	return segments > 0 || quarantined > 0, bytes + quarantined, err
+}
+
+// releaseAdvice ends the wait for quarantined data that no other drive can take.
+const releaseAdvice = "'strake quarantine release' gives quarantined data up"
+
+// quarantinedOn returns the bytes of this store's quarantine that were not copied off a drive, or 0 if it cannot be read.
+func (a *Admin) quarantinedOn(ctx context.Context, id fsapi.DriveID) (int64, error) {
+	if a.drives.OpenError(id) != nil || !a.drives.Set.State(id).Readable() {
+		return 0, nil
+	}
+	left, err := a.upkeep.QuarantinedOn(ctx, id)
+	return left.Pending + left.Stuck, err
 }

@@ -211,8 +211,8 @@ func (a *Admin) localAdminStateNote(ctx context.Context, m member.Member) (note 
 		return text, false
 	}
 	for _, rec := range a.ns.drivesOf(m) {
-		if left, err := a.upkeep.QuarantinedOn(ctx, rec.ID); err == nil && left.Pending > 0 && a.drives.Set.State(rec.ID) == drive.Draining {
-			return fmt.Sprintf("leave it on: Strake copies %s of quarantined data from %s to other nodes", units.FormatSize(left.Pending), rec.Name), false
+		if left, err := a.quarantinedOn(ctx, rec.ID); err == nil && left > 0 {
+			return fmt.Sprintf("leave it on: %s of quarantined data on %s are not copied yet. %s", units.FormatSize(left), rec.Name, releaseAdvice), false
 		}
 	}
 	if left, need := a.ns.VotesWithout(func(o member.Member) bool { return o.NodeID == m.NodeID }); left < need {

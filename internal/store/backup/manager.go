@@ -43,7 +43,7 @@ type Manager struct {
 	o         Options
 	copies    copier // nil before Start
 	ages      copyAges
-	taking    chan struct{} // holds a token during Take
+	taking    chan struct{} // holds a token during Take, and while a bucket is put to use
 	archiving sync.Mutex    // held during Archive
 
 	salvaging sync.Mutex

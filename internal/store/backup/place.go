@@ -185,6 +185,14 @@ func (b *Manager) start(ctx context.Context, where string) (*drives.BackupClaim,
 	if err != nil {
 		return nil, err
 	}
+	if drives.IsURL(where) { // a bucket has no lock that keeps the shipper of Take apart from the running one
+		select {
+		case b.taking <- struct{}{}:
+			defer func() { <-b.taking }()
+		case <-ctx.Done():
+			return nil, errors.Join(ctx.Err(), d.Close())
+		}
+	}
 	if err := claim.Begin(ctx, d); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -28,8 +29,18 @@ func (b *Manager) awaitServer(ctx context.Context, d drive.Drive) (current bool,
 		return false, nil
 	}
 	mark, err := rollback.ReadMark(ctx, d)
-	if err != nil || mark.Generation == 0 || mark.Closed {
+	if err != nil || mark.Closed {
 		return false, err
+	}
+	checkGone := b.checkServerGone
+	if mark.Generation == 0 { // servers up to 0.24.0 write no mark
+		if !slices.ContainsFunc(n.Config.Backup.To, func(at string) bool { return drives.BucketPlace(at) == drives.BucketPlace(where) }) {
+			return false, nil
+		}
+		if head, err := checkpoint.Head(ctx, d, n.Keys.StoreKey()); err != nil || head.Stamp == 0 {
+			return false, err
+		}
+		checkGone = func(ctx context.Context, _ string) error { return b.allowUpdate(ctx) }
 	}
 	opened, err := b.o.Engine.Snapshot()
 	if err != nil {
@@ -49,7 +60,7 @@ func (b *Manager) awaitServer(ctx context.Context, d drive.Drive) (current bool,
 			return true, nil
 		}
 		if pause == time.Second { // a running server usually catches up long before it answers
-			probing.Go(func() { gone <- b.checkServerGone(ctx, where) })
+			probing.Go(func() { gone <- checkGone(ctx, where) })
 		}
 		select {
 		case err := <-gone:
@@ -59,14 +70,21 @@ func (b *Manager) awaitServer(ctx context.Context, d drive.Drive) (current bool,
 	}
 }
 
+// allowUpdate waits for as long as a running server may take to update its places.
+func (b *Manager) allowUpdate(ctx context.Context) error {
+	return clock.Sleep(ctx, b.o.Node.Clock, b.o.Node.Config.Backup.Age+serverGrace)
+}
+
 // checkServerGone returns nil if no server uses a place. Otherwise it fails, once the server should have updated the place.
 func (b *Manager) checkServerGone(ctx context.Context, where string) error {
 	n := b.o.Node
-	probe := drives.Probe{Node: n, Role: identity.Backup, Waiting: func(time.Duration) {}}
+	probe := drives.Probe{Node: n, Role: identity.Backup, Waiting: func(limit time.Duration) {
+		n.Log.Error("waiting to see whether a server still writes this backup", "place", where, "limit", limit) // a tool shows no lower level
+	}}
 	if used, err := probe.InUse(ctx, where, nil); err != nil || !used {
 		return err
 	}
-	if err := clock.Sleep(ctx, n.Clock, n.Config.Backup.Age+serverGrace); err != nil {
+	if err := b.allowUpdate(ctx); err != nil {
 		return err
 	}
 	return fsapi.Errorf(fsapi.Busy, "a running server writes the backup in %s, and is behind: run this command on that server, or give another place", where)

@@ -28,10 +28,14 @@ func (b *Manager) Take(ctx context.Context, req api.MetaBackup, emit func(api.Me
 	}
 	d := b.Find(req.To, 0)
 	if d == nil {
-		if d, _, err = b.claim(ctx, req.To, true); err != nil {
+		var claim *drives.BackupClaim
+		if d, claim, err = b.claim(ctx, req.To, true); err != nil {
 			return err
 		}
 		defer func() { err = errors.Join(err, d.Close()) }()
+		if err := claim.BeginOnce(ctx, d); err != nil {
+			return err
+		}
 	}
 	phase := func(what string) func(int64) error {
 		return func(bytes int64) error { return emit(api.MetaBackupEvent{Phase: what, DoneBytes: bytes}) }

@@ -57,7 +57,7 @@ func (g *Guard) ClaimBackupPlace(ctx context.Context, where string, onRequest bo
 	}
 	used := left
 	if !left || onRequest {
-		if used, err = c.writerRuns(ctx, p, t); err != nil && !refusesKnock(err) {
+		if used, err = c.writerRuns(ctx, p, t); err != nil && !refusesWrites(err) {
 			return nil, err
 		}
 	}
@@ -105,21 +105,40 @@ func (g *Guard) wrote(m rollback.Mark) bool {
 	return m.Lineage == g.backupLineage() && (g.o.Shared || m.Process.Voter)
 }
 
-// Begin marks d, which is the place opened for writing. The last backup of another copy of the store is pinned first,
-// since that copy may only be switched off (D32).
+// Begin marks d, which is the place opened for writing, as in use.
 func (c *BackupClaim) Begin(ctx context.Context, d drive.Drive) error {
-	g, was := c.g, c.mark
-	otherDir := g.embedded() && was.Generation != 0 && was.Process.Dir != g.self.Dir
-	otherHistory := was.Lineage != g.backupLineage()
-	if was.Generation == 0 { // releases up to 0.24.0 write no mark
-		otherHistory = !g.ledger.Recovery().Time.IsZero()
+	return c.takeOver(ctx, d, false)
+}
+
+// BeginOnce replaces Begin and Hold for a single backup. It changes only the mark of another copy of the store.
+func (c *BackupClaim) BeginOnce(ctx context.Context, d drive.Drive) error {
+	if c.mark.Generation == 0 || !c.hasOtherCopy() {
+		return nil
 	}
-	if otherDir || otherHistory {
-		if _, err := checkpoint.Pin(ctx, d, g.o.Meta.Ages().Wall); err != nil {
+	return c.takeOver(ctx, d, true)
+}
+
+// hasOtherCopy reports whether the place may have the backups of another history or clone of the store.
+func (c *BackupClaim) hasOtherCopy() bool {
+	g := c.g
+	if c.mark.Generation == 0 { // releases up to 0.24.0 write no mark
+		return !g.ledger.Recovery().Time.IsZero()
+	}
+	return c.mark.Lineage != g.backupLineage() || g.embedded() && c.mark.Process.Dir != g.self.Dir
+}
+
+// takeOver writes the mark. It first pins the last backup of another copy, which may only be switched off (D32).
+func (c *BackupClaim) takeOver(ctx context.Context, d drive.Drive, closed bool) error {
+	if c.hasOtherCopy() {
+		unwritten, err := checkpoint.Pin(ctx, d, c.g.o.Meta.Ages().Wall)
+		if len(unwritten) > 0 && refusesWrites(err) {
+			err = recordUnwrittenPins(ctx, c.g.o.Meta, unwritten)
+		}
+		if err != nil {
 			return err
 		}
 	}
-	c.write(ctx, d, false)
+	c.write(ctx, d, closed)
 	return nil
 }
 

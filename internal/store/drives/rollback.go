@@ -121,10 +121,6 @@ const (
 // write and deletion checks the owner for itself (D7).
 const BucketIdlePoll = 5 * time.Minute
 
-// leaderIdlePoll replaces BucketIdlePoll among the voters of group 0. They record no clean stop, so every recovery on
-// another machine waits for it.
-const leaderIdlePoll = time.Minute
-
 // tracks reports whether a drive has generations. The buckets of a shared engine have none: there
 // each request is paid for, and the engine keeps two servers apart.
 func (g *Guard) tracks(rec *meta.DriveRecord) bool {
@@ -148,9 +144,6 @@ func (g *Guard) prepare(ctx context.Context, rec meta.DriveRecord, w *watch.Driv
 	case rec.Kind == KindBucket:
 		s.Every, s.Poll, s.Costly = bucketAdvance, bucketPoll, true
 		s.IdlePoll, s.Shared = BucketIdlePoll, true
-		if g.o.Voter != nil && g.n.Config.Group == 0 {
-			s.IdlePoll = leaderIdlePoll
-		}
 	case rec.Kind == KindDir && device.Shared(rec.Where), rec.Kind == KindNode && g.sharedOnNode(rec):
 		s.Shared = true
 	case rec.Kind == KindDir:

@@ -109,10 +109,12 @@ func (p Probe) writerRuns(ctx context.Context, t probeTarget, m rollback.Mark) (
 		self = lockHolder(p.Node)
 	}
 	runs, known := self.Runs(m.Process)
+	// A voter may run on without the lead, so it is asked. For an idle one of group 0, it is quicker to stop the process.
+	mayHaveResigned := m.Process.Voter && (m.IdlePoll == 0 || p.Node.Config.Group != 0)
 	switch {
 	case m.Closed || m.Generation == 0 || known && !runs:
 		return false, nil
-	case runs && t.inBucket && !m.Process.Voter: // a directory may have been copied with its mark, and a voter may have lost the lead
+	case runs && t.inBucket && !mayHaveResigned: // a directory may have been copied with its mark
 		return true, nil
 	}
 	// This text spares the later steps of a recovery the wait. To a server that does run, it is one more knock.
@@ -120,7 +122,7 @@ func (p Probe) writerRuns(ctx context.Context, t probeTarget, m rollback.Mark) (
 	if last, err := rollback.ReadKnock(ctx, t); err == nil && last == unanswered {
 		return false, nil
 	}
-	if evidentlyThere := runs && p.Node.Config.Group == 0; p.Quick && !evidentlyThere {
+	if p.Quick {
 		m.IdlePoll = 0
 	}
 	poll := dirPoll
@@ -145,9 +147,9 @@ func (g *Guard) probe(where string) Probe {
 	}}
 }
 
-// refusesKnock reports whether a Probe has failed because the place takes no writes. It must open all the same: to be read,
+// refusesWrites reports whether err says that a place takes no writes. It must open all the same: to be read,
 // or to be cleared.
-func refusesKnock(err error) bool {
+func refusesWrites(err error) bool {
 	failure := fsapi.FailureOf(err)
 	return failure == fsapi.FailureFull || failure == fsapi.FailureRefused || errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
@@ -167,7 +169,7 @@ func (g *Guard) leaveToLiving(ctx context.Context, rec meta.DriveRecord, d drive
 		return err
 	}
 	used, err := g.probe(rec.Where).InUse(ctx, rec.Where, keys)
-	if err != nil && !refusesKnock(err) {
+	if err != nil && !refusesWrites(err) {
 		return err
 	}
 	if g.ledger.Record(rec.ID) != r { // as by --take-over, and the answer may be this server's own
