@@ -56,6 +56,7 @@ func (r *rebuild) scratch(purpose string) (*readonly.Scratch, error) {
 // bucketReader is the last consistent state of a history in a bucket.
 type bucketReader struct {
 	*bucket.Follower
+	former *bucket.History // nil: the present one
 	opened []io.Closer
 }
 
@@ -68,7 +69,7 @@ func readBucket(ctx context.Context, n *datadir.Node, cache *readonly.Scratch, u
 	if err != nil {
 		return nil, err
 	}
-	b, o := &bucketReader{opened: []io.Closer{objects, cache}}, followOnce(objects, n.Keys.StoreKey(), &n.Config)
+	b, o := &bucketReader{former: former, opened: []io.Closer{objects, cache}}, followOnce(objects, n.Keys.StoreKey(), &n.Config)
 	o.Former = former
 	if b.Follower, err = cache.Follow(ctx, o); err != nil {
 		return nil, errors.Join(err, b.Close())
@@ -84,14 +85,22 @@ func (r *rebuild) readFormer(ctx context.Context, n *datadir.Node, m *meta.Store
 	if err != nil {
 		return nil, err
 	}
-	if !found || !n.Config.Engine.Bucket() {
+	if !found {
+		return nil, fsapi.Errorf(fsapi.NotExist, "no replaced metadata is on record")
+	}
+	return r.readHistory(ctx, n, &former)
+}
+
+// readHistory is readFormer for any history that the bucket keeps.
+func (r *rebuild) readHistory(ctx context.Context, n *datadir.Node, former *bucket.History) (*bucketReader, error) {
+	if !n.Config.Engine.Bucket() {
 		return nil, fsapi.Errorf(fsapi.NotExist, "the metadata that was replaced is in the bucket that this store has left")
 	}
 	cache, err := r.scratch("former")
 	if err != nil {
 		return nil, err
 	}
-	return readBucket(ctx, n, cache, n.Config.Engine.URL, &former)
+	return readBucket(ctx, n, cache, n.Config.Engine.URL, former)
 }
 
 // openBucket reads all metadata of the store at url. A gap is fsapi.Corrupt. purpose is as for scratch.

@@ -58,9 +58,10 @@ type KitRecovery struct {
 	owner  *owner
 	master *keyring.Master // of the first group, once that was read
 
-	lock    io.Closer // of datadir.Layout.LockRecovery, or nil
-	gapPlan Plan      // for a store in a bucket; zero unless its journal has a gap
-	mount   Mount     // of the lost server
+	lock    io.Closer     // of datadir.Layout.LockRecovery, or nil
+	resumed *resumeRecord // nil unless a start continues the recovery
+	gapPlan Plan          // for a store in a bucket; zero unless its journal has a gap
+	mount   Mount         // of the lost server
 
 	begun    bool // the data directory was changed
 	restored bool // the first group is in it

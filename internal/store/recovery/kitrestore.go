@@ -95,7 +95,7 @@ func (r *kitRebuild) install(ctx context.Context, from []string) error {
 	if err := r.takeDrives(ctx); err != nil {
 		return err
 	}
-	accepted := consent{gap: true, acceptLoss: r.req.AcceptLoss, ask: func(p *Plan) error { return r.confirm(r.risks(p)) }}
+	accepted := consent{gap: true, acceptLoss: r.req.AcceptLoss, ask: r.ask}
 	_, err = r.run.replace(ctx, procedure{load: r.run.loadNewest, adjust: r.adjust, consent: accepted, install: r.installKeys, probed: true})
 	return err
 }
@@ -256,6 +256,16 @@ func (r *kitRebuild) risks(p *Plan) (list []string) {
 			"All its voters must be off, and must not start again with their old data directories.")
 	}
 	return list
+}
+
+// ask implements consent.ask.
+func (r *kitRebuild) ask(p *Plan) error {
+	if r.resumed != nil {
+		if err := r.resumed.covers(p, r.missing); err != nil {
+			return err
+		}
+	}
+	return r.confirm(r.risks(p))
 }
 
 func (r *kitRebuild) confirm(risks []string) error {

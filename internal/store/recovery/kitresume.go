@@ -4,7 +4,9 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -23,6 +25,7 @@ import (
 // resumeRecord is the content of that marker, as JSON.
 type resumeRecord struct {
 	Drives     []foundDrive `json:"drives"`
+	Missing    []string     `json:"missing,omitempty"` // places of the drives that the user has agreed to go on without
 	AcceptLoss bool         `json:"accept_loss,omitempty"`
 	ServerGone bool         `json:"server_gone,omitempty"`
 	FirstOnly  bool         `json:"first_only,omitempty"`
@@ -39,13 +42,38 @@ func (r *kitRebuild) allowResume() error {
 		}
 		r.run.Dir.CreateForOwner()
 	}
+	var missing []string
+	for _, rec := range r.missing {
+		missing = append(missing, rec.Where)
+	}
 	rest, err := json.Marshal(&resumeRecord{
-		Drives: r.run.foundDrives(r.run.Keys.StoreKey()), AcceptLoss: r.req.AcceptLoss, ServerGone: r.req.ServerGone, FirstOnly: r.req.FirstOnly,
+		Missing: missing,
+		Drives:  r.run.foundDrives(r.run.Keys.StoreKey()), AcceptLoss: r.req.AcceptLoss, ServerGone: r.req.ServerGone, FirstOnly: r.req.FirstOnly,
 	})
 	if err != nil {
 		return fsapi.Wrap(fsapi.Invalid, err, "note what is left of the recovery")
 	}
 	return r.run.Dir.MarkRecovery(r.run.FS, rest)
+}
+
+// covers refuses a further group's risks unless the user has accepted them for the first: a start cannot ask.
+func (rec *resumeRecord) covers(p *Plan, missing []meta.DriveRecord) error {
+	if rec.AcceptLoss {
+		return nil
+	}
+	if p.gap != nil {
+		return fsapi.Errorf(fsapi.Corrupt, "%v", p.gap)
+	}
+	for _, d := range missing {
+		contains := func(where string) bool {
+			root, _, _ := strings.Cut(where, "?")
+			return strings.HasPrefix(d.Where, strings.TrimSuffix(root, "/")+"/")
+		}
+		if !slices.ContainsFunc(rec.Missing, contains) {
+			return fsapi.Errorf(fsapi.NotExist, "its drive %s was not found at %s", d.Name, d.Where)
+		}
+	}
+	return nil
 }
 
 // Resumed is a kit recovery that was interrupted after it had restored the first group. Call First, then Group for each further group
@@ -75,9 +103,13 @@ func Resume(cfg config.Config, vet Vet, notify func(text string)) (_ *Resumed, f
 		return nil, false, r.Close()
 	}
 	r.k.req = KitRequest{AcceptLoss: r.rest.AcceptLoss, ServerGone: r.rest.ServerGone, Vet: vet, Notify: notify, Confirm: func(risks []string) error {
-		notify(strings.Join(risks, " ")) // the user has accepted the loss of these drives for the first group
+		notify(strings.Join(risks, " ")) // resumeRecord.covers has allowed them
 		return nil
 	}}
+	r.k.req.Undoable = func(group uint32) {
+		notify(fmt.Sprintf("to undo this within 30 days, stop the server and run 'strake meta restore --undo --group %d' with its --data and --config", group))
+	}
+	r.k.resumed = &r.rest
 	return r, true, nil
 }
 

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
@@ -16,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store"
 	"github.com/strakefs/strake/internal/store/datadir"
+	"github.com/strakefs/strake/internal/store/drives"
 )
 
 func (r *storeRig) restore(req RestoreRequest) RestoreResult {
@@ -217,4 +219,16 @@ func TestExpiredUndoNeedsConsent(t *testing.T) {
 			t.Errorf("the undo says %v", err)
 		}
 	})
+}
+
+func TestStartAcceptsNoNewRisk(t *testing.T) {
+	rec := resumeRecord{Missing: []string{"/mnt/a", "s3://bucket/a?region=x"}}
+	for where, want := range map[string]bool{drives.GroupDir("/mnt/a", 1): true, "s3://bucket/a/groups/1?region=x": true, drives.GroupDir("/mnt/ab", 1): false} {
+		if err := rec.covers(&Plan{}, []meta.DriveRecord{{Where: where}}); (err == nil) != want {
+			t.Errorf("without %s: %v", where, err)
+		}
+	}
+	if rec.covers(&Plan{gap: &checkpoint.Gap{}}, nil) == nil {
+		t.Error("a start accepts a gap")
+	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/backend/kv/bucket"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store/datadir"
@@ -35,6 +36,8 @@ type undoRecord struct {
 	Kept string `json:"kept,omitempty"`
 	// InBucket is set if the store's bucket keeps the replaced metadata, as formerSetting says.
 	InBucket bool `json:"in_bucket,omitempty"`
+	// Partial is set once an undo has ended at a further gap of a history in the bucket.
+	Partial *partialHistory `json:"partial,omitempty"`
 	// Origin is the URL of the bucket that the store has left by the restore.
 	Origin string `json:"origin,omitempty"`
 	// Backups have the abandoned history, if the drives do not.
@@ -53,6 +56,13 @@ type undoRecord struct {
 	WasUndo bool `json:"was_undo,omitempty"`
 	// Generation is that of the keyring at the restore.
 	Generation uint64 `json:"generation,string"`
+}
+
+// partialHistory is a history in the store's bucket that has been restored only up to a gap.
+type partialHistory struct {
+	History bucket.History `json:"history"`
+	Left    time.Time      `json:"left"`  // when it was first replaced
+	AsOf    time.Time      `json:"as_of"` // of the last change before that gap
 }
 
 func readUndo(ctx context.Context, m *meta.Store) (rec undoRecord, found bool, err error) {
@@ -254,7 +264,7 @@ func (u *undo) loadState(ctx context.Context, s *staged, from *state, where stri
 
 // loadFormer loads the history that the store's bucket keeps.
 func (u *undo) loadFormer(ctx context.Context, s *staged) error {
-	b, err := u.readFormer(ctx, &u.Node, u.present.meta)
+	b, err := u.chooseFormer(ctx, s)
 	if err != nil {
 		return fsapi.Wrap(fsapi.KindOf(err), err, "the restore of "+u.last.Time.Format(time.RFC3339)+" cannot be undone")
 	}
@@ -268,11 +278,33 @@ func (u *undo) loadFormer(ctx context.Context, s *staged) error {
 			return errors.Join(err, former.close())
 		}
 		s.Gap, s.journalGap, s.later = loss.Err.Error(), loss.Err, loss.Later // a further gap
+		u.last.Partial = &partialHistory{History: *b.former, Left: u.last.Time, AsOf: former.stamp.Time().UTC()}
 		if err := u.problem(s.Gap); err != nil {
 			return errors.Join(err, former.close())
 		}
 	}
 	return u.loadState(ctx, s, former, u.Config.Engine.URL)
+}
+
+// chooseFormer opens the history that the last restore has replaced. It prefers a partial one that now reads further, and then changes
+// u.last to the restore that has left it.
+func (u *undo) chooseFormer(ctx context.Context, s *staged) (*bucketReader, error) {
+	if p := u.last.Partial; p != nil {
+		b, err := u.readHistory(ctx, &u.Node, &p.History)
+		if err != nil {
+			return nil, err
+		}
+		stamp, err := lastStamp(b)
+		if err == nil && (b.Loss() == nil || stamp.Time().After(p.AsOf)) {
+			u.last.Time, u.last.AsOf, u.last.WasUndo, u.last.Partial = p.Left, p.AsOf, false, nil
+			s.Warnings = append(s.Warnings, "users, tokens and keys stay as they are now: if you revoked anybody's access within the gap, do so again")
+			return b, nil
+		}
+		if err := errors.Join(err, b.Close()); err != nil {
+			return nil, err
+		}
+	}
+	return u.readFormer(ctx, &u.Node, u.present.meta)
 }
 
 // reopenOrigin opens the metadata in the bucket that the last restore has left.
@@ -381,7 +413,11 @@ func (u *undo) adjust(ctx context.Context, s *staged) error {
 	if s.Rescued.Count > 0 {
 		s.RescuedTo = "/lost+found/" + copies.dir
 	}
-	return u.abandon(ctx, s, u.finder.drives())
+	if err := u.abandon(ctx, s, u.finder.drives()); err != nil || s.undo == nil {
+		return err
+	}
+	s.undo.Partial = u.last.Partial
+	return nil
 }
 
 // removedDrives returns the places of the drives that s has, and that were removed or replaced since.
