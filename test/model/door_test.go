@@ -149,7 +149,7 @@ func says(err error, words string) bool {
 	return errors.As(err, &text) && strings.Contains(string(text), words)
 }
 
-// isRetryable reports whether an HTTP door has answered 503.
+// isRetryable reports whether an HTTP door has answered 503, or NFSv3 JUKEBOX, as it does while a delegation is recalled.
 func isRetryable(err error) bool {
-	return errors.Is(err, fsapi.CodeOutage) || errors.Is(err, public.ErrUnavailable)
+	return errors.Is(err, fsapi.CodeOutage) || errors.Is(err, public.ErrUnavailable) || errors.Is(err, netfs.ErrJukebox)
 }

@@ -236,8 +236,8 @@ func followAdvice(w *world, m *machine, advice string) error {
 	command, _, _ = strings.Cut(command, "'")
 	if strings.HasPrefix(command, "meta restore") { // the story may have lifted a retention since the backup
 		command += " --lose-retained"
-		w.restored = true
 	}
+	w.restored = true // a take-over keeps the old keys for an undo, too
 	offline := strings.Contains(advice, "stop this server")
 	if offline {
 		command += " --config " + m.config()

@@ -35,9 +35,9 @@ func bucketOutage(w *world, s step) error {
 	}
 	undo := w.provider.Set(rule)
 	wrote, read, scrubbing := make(chan error, 1), make(chan error, 1), make(chan error, 1)
-	go func() { wrote <- retryOn503(func() error { return store(w, s.door, newName, newData) }) }()
+	go func() { wrote <- retryWhileAsked(func() error { return store(w, s.door, newName, newData) }) }()
 	go func() {
-		read <- retryOn503(func() error {
+		read <- retryWhileAsked(func() error {
 			_, err := w.doors[s.via].read(oldName)
 			return err
 		})
@@ -60,8 +60,8 @@ func bucketOutage(w *world, s step) error {
 	return errors.Join(checkStored(w, oldName, oldData), checkStored(w, newName, newData), removeTree(w, inboxDir), awaitHealth(w))
 }
 
-// retryOn503 repeats a request as an HTTP client may. Other doors have no such answer, and must wait.
-func retryOn503(request func() error) error {
+// retryWhileAsked repeats a request as an HTTP or NFSv3 client may. Other doors have no such answer, and must wait.
+func retryWhileAsked(request func() error) error {
 	for {
 		if err := request(); !isRetryable(err) {
 			return err

@@ -59,7 +59,7 @@ type world struct {
 	waiting   waiting
 	secrets   secrets
 	rebuilt   bool              // the metadata, since the last backup of the data directory
-	restored  bool              // a command has restored the metadata at some time
+	restored  bool              // a command has restored the metadata, or kept it with --take-over, at some time
 	keyFile   string            // opens the keyring; empty: a password does
 	backedUp  []drive           // the drives that the backup of the data directory knows, and that were not replaced since
 	ranShort  bool              // see forgetTrash

@@ -18,6 +18,9 @@ import (
 // NFS is a Client of NFSv3, with one connection for each call.
 type NFS struct{ Export }
 
+// ErrJukebox is NFS3ERR_JUKEBOX, after which a kernel's client repeats the call. NFS leaves that to its caller.
+var ErrJukebox = errors.New("try again later")
+
 const nfsTransfer = 512 << 10
 
 func (d NFS) rpc(program, version, procedure uint32, args []byte) (xdr.Decoder, error) {
@@ -36,7 +39,10 @@ func (d NFS) call(program, procedure uint32, args []byte) (*xdr.Decoder, error) 
 	if status == nfs3.OK {
 		return &results, nil
 	}
-	errnos := map[nfs3.Status]error{nfs3.NoEnt: syscall.ENOENT, nfs3.Perm: syscall.EPERM, nfs3.Acces: syscall.EACCES, nfs3.DQuot: syscall.EDQUOT, nfs3.ROFS: syscall.EROFS}
+	errnos := map[nfs3.Status]error{
+		nfs3.NoEnt: syscall.ENOENT, nfs3.Perm: syscall.EPERM, nfs3.Acces: syscall.EACCES, nfs3.DQuot: syscall.EDQUOT, nfs3.ROFS: syscall.EROFS,
+		nfs3.Jukebox: ErrJukebox,
+	}
 	return nil, errors.Join(fmt.Errorf("NFS procedure %d: status %d", procedure, status), errnos[status])
 }
 
