@@ -40,6 +40,10 @@ func OpenPlace(ctx context.Context, n *datadir.Node, where string, owner *identi
 		return nil, fsapi.Errorf(fsapi.Invalid, "backup place %q is neither an absolute path nor the URL of a bucket", where)
 	}
 	d, err := open(ctx, n, where, owner)
+	if errors.Is(err, fsapi.CodeOtherStore) { // after a reinstall, these may be the only copy of the old store's metadata
+		err = fsapi.Errorf(fsapi.KindOf(err), "%w. If you still need the other store's files, keep these backups: %s restores it, "+
+			"with its password in --password-file and an empty directory as --data", err, shell.Inline("strake meta restore --from %s", where))
+	}
 	if err != nil {
 		return nil, fsapi.Errorf(fsapi.KindOf(err), "open %s for metadata backups: %w", where, err)
 	}

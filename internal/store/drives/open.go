@@ -27,6 +27,7 @@ import (
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/core/units"
 )
 
@@ -239,6 +240,9 @@ func (m *Manager) Start(ctx context.Context, rec meta.DriveRecord) error {
 // opening can hang for any length of time, and the drive may be changed or removed meanwhile.
 func (m *Manager) startIf(ctx context.Context, rec meta.DriveRecord, recorded bool) error {
 	o, err := m.open(ctx, rec)
+	if recorded && errors.Is(err, fsapi.CodeOtherStore) {
+		err = adviseTakingBack(rec.Name, err)
+	}
 	var at device.Place
 	if err == nil {
 		at = m.placeOf(&rec)
@@ -290,6 +294,15 @@ func (m *Manager) startIf(ctx context.Context, rec meta.DriveRecord, recorded bo
 		m.wake(rec.ID)
 	}
 	return m.Table.Set.SetState(rec.ID, m.Table.Wanted(rec))
+}
+
+// adviseTakingBack replaces the advice of identity.Owner.CheckSameStore, since 'drive add' refuses a recorded drive. It keeps the
+// description of the owner, which a node sends only as text.
+func adviseTakingBack(name string, err error) error {
+	owner, _, _ := strings.Cut(err.Error(), ", and there cannot be two stores")
+	return fsapi.Codef(fsapi.Busy, fsapi.CodeOtherStore, "%s. To take it back, run %s while this store's server runs. "+
+		"The other store can then no longer use it, but its files stay readable with 'strake extract' and its recovery kit",
+		owner, shell.Inline("strake drive set %s --take-over", name))
 }
 
 // OpenTimeout is how long the opening of one drive may hold up the others.
