@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 
 	"github.com/strakefs/strake/internal/backend/drive/identity"
@@ -150,6 +151,10 @@ func (n *Node) refuseForeign() error {
 	names, err := osfs.Contents(n.FS, n.Dir.Path)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fsapi.Wrap(fsapi.IO, err, "look into data directory "+n.Dir.Path)
+	}
+	if slices.Contains(names, filepath.Base(n.Dir.StagedMeta())) { // a recovery stages the metadata before it writes its marker
+		return fsapi.Errorf(fsapi.Exist, "a recovery into %s has not finished: repeat its command, such as 'strake recover' with the kit. "+
+			"For a new store, give an empty directory", n.Dir.Path)
 	}
 	for _, name := range names {
 		switch name {

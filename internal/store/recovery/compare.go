@@ -71,8 +71,15 @@ func (r *rebuild) compareVolumes(ctx context.Context, s *staged, present *meta.S
 				s.DroppedSnapshots.add(snap.Name, r.volumeName(v.Name))
 			}
 		}
+		if restored[v.ID] == "" {
+			continue
+		}
+		entries := entryComparison{present: present, staged: s, volume: v.ID, name: r.volumeName(v.Name)}
+		if err := entries.run(ctx); err != nil { // damage must not prevent the restore
+			s.Warnings = append(s.Warnings, fmt.Sprintf("the list of later directories and trash in volume %s is incomplete: %v", entries.name, err))
+		}
 	}
-	return nil
+	return ctx.Err()
 }
 
 // volumeNames leaves out the volumes that are being deleted.

@@ -180,6 +180,9 @@ func (r *kitRebuild) moveAside(paths []string, aside string) error {
 		return err
 	}
 	for _, path := range paths {
+		if !r.mayHave(path) { // moving a vital file, such as the keyring, removes its temporary files
+			continue
+		}
 		to := aside + strings.TrimPrefix(path, r.run.Dir.Path)
 		if err := osfs.MkdirSynced(r.run.FS, filepath.Dir(to), 0o700); err != nil {
 			return err

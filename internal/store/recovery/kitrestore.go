@@ -245,7 +245,8 @@ func (r *kitRebuild) risks(p *Plan) (list []string) {
 		}
 		list = append(list, cost+" A missing drive may have newer metadata, with later changes: "+
 			"if you still have it, connect it and run this command again before you start the server. "+
-			"If it returns after that, 'strake status' shows how to get its files.")
+			"If it returns after that, 'strake status' shows how to get its files. "+
+			"Once you replace or remove the drive, status no longer notices it: stop the server and run 'strake meta restore --undo --drive PATH' instead.")
 	}
 	list = append(list, p.ContentLines(drives.MaxFilesInMessage)...)
 	if p.gap != nil {

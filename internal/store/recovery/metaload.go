@@ -90,7 +90,7 @@ func (r *rebuild) adjustLoaded(ctx context.Context, s *staged) error {
 	if err := r.compare(ctx, s, r.present, nil); err != nil {
 		return err
 	}
-	dropped := s.Dropped.Count + s.DroppedSnapshots.Count + s.DroppedVolumes.Count
+	dropped := s.Dropped.Count + s.DroppedSnapshots.Count + s.DroppedVolumes.Count + s.DroppedEmpty.Count + s.DroppedTrash.Count
 	if onlyMoves := r.origin.keyring != nil && dropped == 0; onlyMoves {
 		return nil
 	}

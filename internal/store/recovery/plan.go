@@ -27,6 +27,9 @@ type Plan struct {
 	// DroppedVolumes and DroppedSnapshots were created later. An undo brings them back.
 	DroppedVolumes   FileList `json:"dropped_volumes,omitzero"`
 	DroppedSnapshots FileList `json:"dropped_snapshots,omitzero"`
+	// DroppedEmpty are empty directories and special files, and DroppedTrash entries of the trash. An undo brings them back.
+	DroppedEmpty FileList `json:"dropped_empty,omitzero"`
+	DroppedTrash FileList `json:"dropped_trash,omitzero"`
 	// Later are the files that were written after the gap of a store in a bucket, and go to lost+found.
 	Later FileList `json:"later,omitzero"`
 	// Rescued are the files that an undo copies to RescuedTo, a directory in each one's volume.
@@ -104,6 +107,8 @@ func (p *Plan) Lines(dryRun bool) (lines []string) {
 		p.DroppedVolumes.Lines("these volumes "+were+" removed:"),
 		p.DroppedSnapshots.Lines("these snapshots "+were+" removed:"),
 		p.Dropped.Lines("these files "+were+" removed, or replaced by their state at that time:"),
+		p.DroppedEmpty.Lines("these empty directories and special files "+were+" removed; undoing this command brings them back:"),
+		p.DroppedTrash.Lines("these files "+were+" removed from the trash; undoing this command brings them back:"),
 		p.Later.Lines("these files were written after the gap, and what is known of them goes to /lost+found:"),
 		p.Rescued.Lines("these files were written after the last restore, and "+were+" copied to "+p.RescuedTo+":"),
 		p.ContentLines(0),

@@ -250,7 +250,8 @@ func (u *undo) load(ctx context.Context, s *staged) error {
 	}
 	if u.last.Kept == "" && !s.end.Stamp.Time().After(u.last.AsOf) {
 		return fsapi.Errorf(fsapi.NotExist, "the drives that were found have nothing that the recovery has left out, and nothing was changed. "+
-			"Connect those that were missing to this machine, and repeat the command")
+			"Connect those that were missing to this machine, and repeat the command. "+
+			"If one has moved, or was replaced or removed since, name it with --drive PATH")
 	}
 	return nil
 }
