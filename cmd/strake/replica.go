@@ -63,6 +63,7 @@ func (c *replicaCreateCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
+	printWarning(r.Warning)
 	return g.out.done(r, "%s follows %s; 'strake replica list' shows its progress", r.Volume, r.From)
 }
 
@@ -82,6 +83,7 @@ func (c *replicaFollowCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
+	printWarning(r.Warning)
 	if r.DivergedSnapshot != "" {
 		return g.out.done(r, "%s follows %s. Changes that never reached the source are in its snapshot %s", r.Volume, r.From, r.DivergedSnapshot)
 	}

@@ -100,7 +100,8 @@ func (r *Replicas) follow(ctx context.Context, req *api.ReplicaCreate) (out api.
 	}
 	if a.Group == nil {
 		src.id = d.SourceID
-		src.learnVoters(asking)
+		warning := src.unreachedWarning(src.learnVoters(asking))
+		defer func() { out.Warning = warning }()
 		a.Voters = src.access.Voters
 	}
 	v, made, err := r.volumeFor(ctx, req, &d)

@@ -41,18 +41,20 @@ func (s *source) Refresh(ctx context.Context, failed bool) []byte {
 }
 
 // learnVoters updates access.Voters. It changes nothing if the source does not answer, or is no cluster.
-func (s *source) learnVoters(ctx context.Context) {
+// It returns the names of the voters that can lead, but have no usable address.
+func (s *source) learnVoters(ctx context.Context) (unreached []string) {
 	c, err := client.Invoke(ctx, s.c, apiv1.ShowCluster, api.Empty{})
 	if !client.Unavailable(err) {
 		s.learned = time.Now()
 	}
 	if err != nil || c.Outage != nil {
-		return
+		return nil
 	}
 	needsTLS := strings.Contains(strings.ToLower(s.access.Server), "https://") // the token must not travel without it
 	voters := map[string]string{}
 	for i := range c.Nodes {
-		switch n := &c.Nodes[i]; {
+		n := &c.Nodes[i]
+		switch {
 		case n.HTTP != "" && (!needsTLS || strings.HasPrefix(n.HTTP, "https://")):
 			if n.HTTP == s.access.Voters[n.Name] || s.leadsToSource(ctx, n.HTTP) {
 				voters[n.Name] = n.HTTP
@@ -60,8 +62,22 @@ func (s *source) learnVoters(ctx context.Context) {
 		case s.access.Voters[n.Name] != "": // a new leader has no URL for a node that is down
 			voters[n.Name] = s.access.Voters[n.Name]
 		}
+		if n.Voter && n.Role != "witness" && voters[n.Name] == "" {
+			unreached = append(unreached, n.Name)
+		}
 	}
 	s.access.Voters = voters
+	return unreached
+}
+
+// unreachedWarning describes the result of learnVoters. It is empty if --from has a further address for each of those voters.
+func (s *source) unreachedWarning(unreached []string) string {
+	if len(unreached) == 0 || len(s.addresses()) >= len(s.access.Voters)+len(unreached) {
+		return ""
+	}
+	return "this server cannot use the addresses of these voters of the source: " + strings.Join(unreached, ", ") + ". " +
+		"If the nodes that it reaches fail, the replica stops following, and 'strake replica promote' cannot see that the source still runs. " +
+		"Unless --from is a load balancer for all voters, run 'strake replica follow' with an address for each in --from, separated by commas"
 }
 
 // leadsToSource reports whether a voter's address serves the source, seen from this site. Behind NAT it may be that of an

@@ -38,6 +38,7 @@ const (
 
 // VolumeReplica is the status of a local volume that replicates another server's.
 type VolumeReplica struct {
+	Warned
 	Volume      string `json:"volume"`
 	From        string `json:"from"` // VOLUME at SERVER
 	ReplicaName string `json:"as"`
