@@ -180,7 +180,8 @@ func writeNew(path string, write func(io.Writer) error) error {
 
 type metaLoadCmd struct {
 	configFlags
-	File string `arg:"" help:"Dump to read, encrypted or not; - is standard input."`
+	File       string `arg:"" help:"Dump to read, encrypted or not; - is standard input."`
+	ServerGone bool   `help:"The old server is destroyed or switched off: wait 25 seconds for a sign of it in a bucket, instead of up to 16 minutes."`
 }
 
 type metaHistoryCmd struct {
@@ -197,7 +198,7 @@ type metaRestoreCmd struct {
 	Undo   bool     `help:"Go back to the state before the last restore or recovery. Files written since then are copied to lost+found."`
 	DryRun bool     `help:"Show what would be restored and which files would be lost, and change nothing."`
 
-	ServerGone   bool `help:"The old server is destroyed or switched off: wait 25 seconds for a sign of it in a bucket, instead of up to 6 minutes."`
+	ServerGone   bool `help:"The old server is destroyed or switched off: wait 25 seconds for a sign of it in a bucket, instead of up to 16 minutes."`
 	LoseRetained bool `help:"Restore even if files under retention, or their protection, are lost by it. They are listed."`
 	AcceptLoss   bool `help:"Undo even if the quarantine has ended, and the content of some files is gone; or if the journal in a bucket has a further gap."`
 }

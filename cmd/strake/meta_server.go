@@ -82,7 +82,7 @@ func (c *metaLoadCmd) Run(g *globals) error {
 	if in.total == 0 { // a pipe or terminal may block
 		in.r = untilInterrupted(g.ctx, in.r)
 	}
-	loaded, err := recovery.MetaLoad(g.ctx, cfg, in, ask)
+	loaded, err := recovery.MetaLoad(g.ctx, cfg, in, ask, c.ServerGone)
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,8 @@ import (
 
 const (
 	markName = drive.ClaimPrefix + "generation"
+	// presenceName is a Mark that only says who uses a drive. No Record is compared with it.
+	presenceName = drive.ClaimPrefix + "presence"
 	// KnockName is the blob used for a liveness check between servers that share only a drive. A starting
 	// server overwrites it (it "knocks"), and a running owner responds by updating the mark. See
 	// Process.Answered.
@@ -35,8 +37,9 @@ type Mark struct {
 	// IdlePoll is Spec.IdlePoll of the server that wrote it.
 	IdlePoll time.Duration `json:"idle_poll_ns,omitempty"`
 
-	damaged bool // nothing is known of the generation
-	foreign bool // another store wrote it
+	damaged  bool // nothing is known of the generation
+	foreign  bool // another store wrote it
+	presence bool // it was read from presenceName
 }
 
 // For returns m, flagged as foreign if a different store wrote it. After a takeover, the previous store may
@@ -80,6 +83,20 @@ func markOf(s ditto.State) (Mark, error) {
 // WriteMark replaces the mark of a place that has no Record. A Tracker writes those of drives.
 func WriteMark(ctx context.Context, d drive.Drive, m Mark) error {
 	return writeMark(ctx, d, markName, m)
+}
+
+// ReadPresence is ReadMark for the mark with which a server answers knocks on a drive that has no generations.
+func ReadPresence(ctx context.Context, d drive.Drive) (Mark, error) {
+	f := markOn(ctx, d)
+	f.Name = presenceName
+	m, err := markOf(f.LoadFirst())
+	m.presence = true
+	return m, err
+}
+
+// WritePresence replaces the mark that ReadPresence reads. It leaves the drive's generation as it is.
+func WritePresence(ctx context.Context, d drive.Drive, m Mark) error {
+	return writeMark(ctx, d, presenceName, m)
 }
 
 // ReadKnock returns the content of KnockName, or "" if there is none.

@@ -105,6 +105,10 @@ func (p Process) Answered(ctx context.Context, c clock.Clock, d drive.Drive, m M
 	if p.replaces(m.Process) {
 		limit = quick
 	}
+	read := ReadMark
+	if m.presence {
+		read = ReadPresence
+	}
 	for waited, pause := time.Duration(0), poll/10; waited < limit; waited += pause {
 		if waited >= quick {
 			pause = poll // reads are billed
@@ -112,7 +116,7 @@ func (p Process) Answered(ctx context.Context, c clock.Clock, d drive.Drive, m M
 		if err := clock.Sleep(ctx, c, pause); err != nil {
 			return false, err
 		}
-		if now, err := ReadMark(ctx, d); err != nil || now.Generation != m.Generation || !now.Time.Equal(m.Time) {
+		if now, err := read(ctx, d); err != nil || now.Generation != m.Generation || !now.Time.Equal(m.Time) {
 			return err == nil, err
 		}
 	}

@@ -122,7 +122,7 @@ const (
 const BucketIdlePoll = 5 * time.Minute
 
 // tracks reports whether a drive has generations. The buckets of a shared engine have none: there
-// each request is paid for, and the engine keeps two servers apart.
+// each request is paid for, and the engine keeps two servers apart. See presence.go for copies of such a store.
 func (g *Guard) tracks(rec *meta.DriveRecord) bool {
 	return !g.ReadOnly() && !g.Preserved(rec.ID) && (!g.o.Shared || rec.Kind != KindBucket)
 }
@@ -203,7 +203,10 @@ func (g *Guard) admit(ctx context.Context, rec meta.DriveRecord, found identity.
 		return err
 	}
 	free := found == identity.Owner{}
-	if !g.tracks(&rec) { // there is no mark to go by
+	if !g.tracks(&rec) { // there is no generation to go by
+		if restored && !takeOver && !free {
+			return g.leaveUntrackedToLiving(ctx, rec, found)
+		}
 		if forced || free || known {
 			return nil
 		}
@@ -270,6 +273,9 @@ func (g *Guard) Run(ctx context.Context) error {
 	var tracking sync.WaitGroup
 	defer tracking.Wait()
 	tracking.Go(func() { _ = g.tracker.Run(ctx) }) // it has no errors
+	if g.o.Shared {
+		tracking.Go(func() { g.runPresence(ctx) })
+	}
 	if !g.serving {
 		return nil
 	}

@@ -52,8 +52,8 @@ func lockHolder(n *datadir.Node) rollback.Process {
 // InUse reports whether a server has the place at where open. keys may be nil.
 //
 // For a local directory its lock decides. On a NAS or in a bucket, InUse may have to knock, and watch whether a server
-// responds by advancing the mark. That takes up to 25 seconds plus BucketIdlePoll. The idle leader of a release up to
-// 0.24.0 does not respond.
+// responds by advancing the mark. That takes up to 25 seconds plus BucketIdlePoll or PresencePoll. Up to release
+// 0.24.0, an idle leader does not respond, nor does the server of a shared engine in a bucket.
 func (p Probe) InUse(ctx context.Context, where string, keys *api.BucketKeys) (bool, error) {
 	t, err := p.open(ctx, where, keys)
 	if err != nil {
@@ -66,9 +66,12 @@ func (p Probe) InUse(ctx context.Context, where string, keys *api.BucketKeys) (b
 	if !IsShared(where) {
 		return false, nil
 	}
-	m, err := rollback.ReadMark(ctx, t)
+	m, err := t.ownersMark(ctx)
 	if err != nil {
 		return false, err
+	}
+	if m.Lineage == engineName(p.Node) { // the engine fences that server
+		return false, nil
 	}
 	return p.writerRuns(ctx, t, m)
 }
@@ -78,6 +81,28 @@ type probeTarget struct {
 	drive.Drive
 	inBucket bool
 	knock    func(text string) error
+	owner    func() (identity.Owner, error) // only in a bucket
+}
+
+// ownersMark returns the mark in which the owner of the place answers knocks.
+func (t probeTarget) ownersMark(ctx context.Context) (rollback.Mark, error) {
+	if !t.inBucket {
+		return rollback.ReadMark(ctx, t)
+	}
+	m, err := rollback.ReadPresence(ctx, t)
+	if err != nil {
+		return m, err
+	}
+	if m.Generation != 0 {
+		owner, err := t.owner()
+		if err != nil && !fsapi.IsDamage(err) {
+			return m, err
+		}
+		if m.Incarnation == owner.Incarnation.String() { // else the drive was claimed since
+			return m, nil
+		}
+	}
+	return rollback.ReadMark(ctx, t)
 }
 
 func (p Probe) open(ctx context.Context, where string, keys *api.BucketKeys) (probeTarget, error) {
@@ -96,7 +121,8 @@ func (p Probe) open(ctx context.Context, where string, keys *api.BucketKeys) (pr
 	if err != nil {
 		return probeTarget{}, errors.Join(err, store.Close())
 	}
-	return probeTarget{Drive: d, inBucket: true, knock: func(text string) error {
+	owner := func() (identity.Owner, error) { return bucket.ReadOwner(ctx, store) }
+	return probeTarget{Drive: d, inBucket: true, owner: owner, knock: func(text string) error {
 		_, err := object.PutBytes(ctx, store, rollback.KnockName, []byte(text), object.Condition{})
 		return err
 	}}, nil
@@ -164,12 +190,8 @@ func (g *Guard) leaveToLiving(ctx context.Context, rec meta.DriveRecord, d drive
 	if !firstClaimSinceRecovery || takenOverOnPurpose || rec.Kind == KindNode || !IsShared(rec.Where) { // a node guards its own drives
 		return nil
 	}
-	keys, err := g.t.StoredKeys(rec)
+	used, err := g.usedByOriginal(ctx, rec)
 	if err != nil {
-		return err
-	}
-	used, err := g.probe(rec.Where).InUse(ctx, rec.Where, keys)
-	if err != nil && !refusesWrites(err) {
 		return err
 	}
 	if g.ledger.Record(rec.ID) != r { // as by --take-over, and the answer may be this server's own
@@ -190,6 +212,43 @@ func (g *Guard) leaveToLiving(ctx context.Context, rec meta.DriveRecord, d drive
 	}
 	g.n.Log.Warn("the store from which this metadata was recovered still runs, and keeps its drive", "drive", rec.Name)
 	return refusePreserved(rec)
+}
+
+// leaveUntrackedToLiving is leaveToLiving for a drive without generations, which could not be reconciled after it was
+// preserved. The restored metadata gives up its right to the drive instead, so that only --take-over claims it.
+func (g *Guard) leaveUntrackedToLiving(ctx context.Context, rec meta.DriveRecord, found identity.Owner) error {
+	used, err := g.usedByOriginal(ctx, rec)
+	if err != nil {
+		return err
+	}
+	c := g.m.claims
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch unclaimed, err := c.takesAny(ctx, rec.ID); {
+	case err != nil:
+		return err
+	case !unclaimed:
+		return fsapi.Errorf(fsapi.Stale, "drive %s was claimed while %s was opened", rec.Name, rec.Where)
+	case !used:
+		return nil
+	}
+	if err := c.put(ctx, rec.ID, claimRecord{}); err != nil {
+		return err
+	}
+	return refuseCopy(rec, found)
+}
+
+// usedByOriginal is Probe.InUse for a drive of recovered metadata. A place that refuses the knock counts as unused.
+func (g *Guard) usedByOriginal(ctx context.Context, rec meta.DriveRecord) (bool, error) {
+	keys, err := g.t.StoredKeys(rec)
+	if err != nil {
+		return false, err
+	}
+	used, err := g.probe(rec.Where).InUse(ctx, rec.Where, keys)
+	if err != nil && !refusesWrites(err) {
+		return false, err
+	}
+	return used, nil
 }
 
 // Unserved reports whether metadata was restored from the drives, and no server has changed it since.

@@ -307,7 +307,7 @@ func (k *KitRecovery) refuseRunning(ctx context.Context, r *rebuild) error {
 	timeout := 2 * openTimeout
 	for _, s := range r.finder.found {
 		if drives.IsURL(s.where) {
-			timeout = 2 * (openTimeout + drives.BucketIdlePoll)
+			timeout = 2 * (openTimeout + drives.PresencePoll)
 		}
 		probes = append(probes, func() error {
 			used, err := probe.InUse(ctx, s.where, s.keys)

@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/mem"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -35,17 +34,7 @@ func (r *rebuild) refuseLiving(ctx context.Context, s *staged) error {
 	for _, found := range r.visible.found {
 		places[found.where] = found.keys
 	}
-	where := r.findUsed(ctx, identity.Drive, places)
-	// The server of a shared engine marks no bucket drive, but it answers in the places of backup.to.
-	unmarked := slices.ContainsFunc(r.visible.found, func(p probeResult) bool { return drives.IsURL(p.where) && p.generation == 0 })
-	if where == "" && unmarked {
-		backups := map[string]*api.BucketKeys{}
-		for _, d := range r.backups {
-			backups[d.Info().Where] = nil
-		}
-		where = r.findUsed(ctx, identity.Backup, backups)
-	}
-	if where != "" {
+	if where := r.findUsed(ctx, places); where != "" {
 		return fsapi.Errorf(fsapi.Busy, "the old server still runs, and uses %s: stop it first. Nothing was changed. "+
 			"To try a backup beside it, run 'strake meta restore --dry-run'", where)
 	}
@@ -53,8 +42,8 @@ func (r *rebuild) refuseLiving(ctx context.Context, s *staged) error {
 }
 
 // findUsed returns a shared place on which a server answers, or "". places has the keys of each, which may be nil.
-func (r *rebuild) findUsed(ctx context.Context, role identity.Role, places map[string]*api.BucketKeys) string {
-	probe := drives.Probe{Node: &r.Node, Role: role, Quick: r.serverGone, Locked: true, Waiting: announceWait(r.notify)}
+func (r *rebuild) findUsed(ctx context.Context, places map[string]*api.BucketKeys) string {
+	probe := drives.Probe{Node: &r.Node, Quick: r.serverGone, Locked: true, Waiting: announceWait(r.notify)}
 	asking, stop := context.WithCancel(ctx)
 	defer stop()
 	var probes []func() string
@@ -70,7 +59,7 @@ func (r *rebuild) findUsed(ctx context.Context, role identity.Role, places map[s
 			return ""
 		})
 	}
-	return cmp.Or(runProbes(ctx, 2*(openTimeout+drives.BucketIdlePoll), probes, "")...)
+	return cmp.Or(runProbes(ctx, 2*(openTimeout+drives.PresencePoll), probes, "")...)
 }
 
 // announceWait returns a drives.Probe.Waiting that tells the user of the longest wait so far.
@@ -116,7 +105,7 @@ func RefuseLivingLeader(ctx context.Context, cfg config.Config, v Voter, serverG
 			places[withoutNode(rec.Where)] = keys
 		}
 	}
-	if where := r.findUsed(ctx, identity.Drive, places); where != "" {
+	if where := r.findUsed(ctx, places); where != "" {
 		return fsapi.Errorf(fsapi.Busy, "group %d still has a leader, which uses %s: nothing was changed. "+
 			"Repair the network between this node and the other voters, or stop them", cfg.Group, where)
 	}

@@ -19,11 +19,13 @@ import (
 // MetaLoad loads a dump into a data directory or shared engine. It returns fsapi.Exist if that has metadata.
 // An encrypted dump includes the keyring; for a plain one the keyring must be in the data directory. ask is as
 // RebuildRequest.Ask. If newer metadata is found, the load is a rollback, and the result says what it has cost.
-func MetaLoad(ctx context.Context, cfg config.Config, in io.Reader, ask func() ([]byte, error)) (RestoreResult, error) {
+// serverGone is as in RestoreRequest.
+func MetaLoad(ctx context.Context, cfg config.Config, in io.Reader, ask func() ([]byte, error), serverGone bool) (RestoreResult, error) {
 	r, err := newRebuild(datadir.Machine{}, cfg, ask, func(api.FsckEvent) error { return nil })
 	if err != nil {
 		return RestoreResult{}, err
 	}
+	r.serverGone = serverGone
 	return r.load(ctx, in)
 }
 
