@@ -314,6 +314,9 @@ func (c *driveRemoveCmd) Run(g *globals) error {
 					next.Note = problem.Lines(next.Note, d.Note)
 				}
 				d = next
+				if d.QuarantinedBytes > 0 {
+					printWarning(d.Warning)
+				}
 			}
 			return next.Error, err
 		})

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/api"
@@ -45,7 +46,7 @@ func (c *quarantineListCmd) Run(g *globals) error {
 		if !q.UndoUntil.IsZero() {
 			fmt.Fprintln(w, undoHoldText(&q))
 		}
-		if len(q.Items) > 0 {
+		if slices.ContainsFunc(q.Items, func(item api.QuarantinedData) bool { return item.Cause != "foreign" }) {
 			fmt.Fprintln(w, "if files are missing, 'strake quarantine restore' puts this content into /lost+found; 'strake quarantine release' deletes it")
 		}
 	})

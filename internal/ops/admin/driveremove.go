@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/core/units"
+	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
@@ -43,12 +44,8 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 	if err != nil {
 		return api.Drive{}, err
 	}
-	quarantined := quarantineLosses(req.Name, h.quarantinedOn(ctx, id))
 	if held == 0 {
-		if err := h.confirmWithout(ctx, req.Name, quarantined...); err != nil {
-			return api.Drive{}, err
-		}
-		return h.forget(ctx, id)
+		return h.forget(ctx, id, req, func(losses []string) error { return h.confirmWithout(ctx, req.Name, losses...) })
 	}
 	if err := h.awaitOtherCopies(ctx, id); err != nil {
 		return api.Drive{}, err
@@ -62,7 +59,7 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 	if err != nil {
 		return api.Drive{}, err
 	}
-	if err := h.confirmWithout(ctx, req.Name, append(drives.GivenUpLosses(&only, "drive "+req.Name), quarantined...)...); err != nil {
+	if err := h.confirmWithout(ctx, req.Name, drives.GivenUpLosses(&only, "drive "+req.Name)...); err != nil {
 		return api.Drive{}, err
 	}
 	// Read the last failure before retire restarts the rebuild, so that the reply does not race with the new job.
@@ -92,7 +89,7 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 		return d, err
 	}
 	if held == 0 {
-		d, err = h.forget(ctx, id)
+		d, err = h.forget(ctx, id, req, func(losses []string) error { return rest.Confirm(ctx, losses...) })
 		d.Note = problem.Lines(d.Note, givenUp)
 		return d, err
 	}
@@ -152,11 +149,21 @@ func (h *Drives) retire(ctx context.Context, req api.DriveRemove) (d api.Drive, 
 	return d, drives.GivenUpText(&only, retained), err
 }
 
-// forget forgets a drive at an operator's request, and keeps its node from adding it again.
-func (h *Drives) forget(ctx context.Context, id fsapi.DriveID) (api.Drive, error) {
+// forget forgets a drive at an operator's request, and keeps its node from adding it again. It first copies its quarantined
+// data to other drives, and passes what remains to confirm.
+func (h *Drives) forget(ctx context.Context, id fsapi.DriveID, req api.DriveRemove, confirm func(losses []string) error) (api.Drive, error) {
+	left, err := h.upkeep.EvacuateQuarantine(ctx, id)
+	if err != nil && !req.AcceptLoss {
+		return api.Drive{}, err
+	}
+	if err := confirm(quarantineLosses(req.Name, left.Total())); err != nil {
+		return api.Drive{}, err
+	}
 	rec, _ := h.drives.Record(id)
 	h.nodes.Decline(ctx, rec)
-	return h.manager.Forget(ctx, id)
+	d, err := h.manager.Forget(ctx, id)
+	d.QuarantinedBytes = left.Total()
+	return d, err
 }
 
 // LastFailure returns why the last rebuild or evacuation of a drive failed, or "" if it did not.
@@ -276,10 +283,13 @@ func (h *Drives) driveNote(ctx context.Context, id fsapi.DriveID, counted *redun
 			"Strake keeps them for %s (gc.delay), in case older metadata is restored",
 			units.FormatSize(usage.Parts.Bytes), units.FormatTime(h.gcDelay)), nil
 	}
-	if kept := quarantineLosses(rec.Name, quarantined); held == 0 && len(kept) > 0 {
-		return "all data in use is copied. " + kept[0], nil
+	if held == 0 && quarantined > 0 && h.drives.Set.State(id) != drive.Offline {
+		return quarantineNote(rec.Name, quarantined), nil
 	}
 	text := pullText(held, only, bytes, readable)
+	if t, err := h.meta.Timeline(ctx); err == nil && t.Awaits(id) && !readable {
+		text += ". But the last recovery could not read it, and it may have newer files"
+	}
 	if readable {
 		switch other := h.drives.Disks.SharedWith(id); {
 		case other == "":

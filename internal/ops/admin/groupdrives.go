@@ -150,7 +150,6 @@ func (h *AllGroups) merge(ctx context.Context, d *api.Drive, ps parts) {
 	if len(ps) == 0 {
 		return
 	}
-	d.QuarantinedBytes += quarantinedIn(ps)
 	var notes string
 	for _, a := range ps {
 		p := a.Value
@@ -158,6 +157,7 @@ func (h *AllGroups) merge(ctx context.Context, d *api.Drive, ps parts) {
 			continue
 		}
 		d.Segments, d.Bytes, d.CachedBytes, d.Errors = d.Segments+p.Segments, d.Bytes+p.Bytes, d.CachedBytes+p.CachedBytes, d.Errors+p.Errors
+		d.QuarantinedBytes += p.QuarantinedBytes
 		d.LastError = cmp.Or(d.LastError, p.LastError)
 		unreachable := p.State == drive.Suspect.String() || p.State == drive.Offline.String()
 		if unreachable && p.Error != "" && d.State == drive.Online.String() {
@@ -177,21 +177,11 @@ func (h *AllGroups) merge(ctx context.Context, d *api.Drive, ps parts) {
 	d.Note = problem.Lines(d.Note, notes)
 }
 
-// quarantinedIn sums up api.Drive.QuarantinedBytes.
-func quarantinedIn(ps parts) (bytes int64) {
-	for _, p := range ps {
-		if p.Value != nil {
-			bytes += p.Value.QuarantinedBytes
-		}
-	}
-	return bytes
-}
-
 // pullNote says whether the disk of a leaving drive may be pulled; "" if no further group has anything on it.
 func (h *AllGroups) pullNote(ctx context.Context, d *api.Drive, ps parts) string {
 	if !slices.ContainsFunc(ps, func(p route.Answer[*api.Drive]) bool { return p.Err != nil || p.Value != nil && p.Value.Segments > 0 }) {
 		if d.Segments == 0 && d.QuarantinedBytes > 0 {
-			return "all data in use is copied. " + quarantineLosses(d.Name, d.QuarantinedBytes)[0]
+			return quarantineNote(d.Name, d.QuarantinedBytes)
 		}
 		return ""
 	}
@@ -377,10 +367,9 @@ func (h *AllGroups) removeDrive(ctx context.Context, req api.DriveRemove) (api.D
 			return api.Drive{}, refusedLoss(req.Name, &only)
 		}
 	}
-	quarantined := quarantineLosses(req.Name, h.drives.quarantinedOn(ctx, id)+quarantinedIn(ps))
 	if rest.Asks(ctx) { // confirm now, since the further groups act first and do not ask
 		only, _ := h.only(ctx, api.DriveOnlyReq{Name: req.Name, Limit: 1}, ps)
-		if err := h.drives.confirmWithout(ctx, req.Name, append(drives.GivenUpLosses(&only, "drive "+req.Name), quarantined...)...); err != nil {
+		if err := h.drives.confirmWithout(ctx, req.Name, drives.GivenUpLosses(&only, "drive "+req.Name)...); err != nil {
 			return api.Drive{}, err
 		}
 	}
@@ -390,9 +379,6 @@ func (h *AllGroups) removeDrive(ctx context.Context, req api.DriveRemove) (api.D
 	var notes, waiting string
 	if err := route.Failures(ps); err != nil { // only with AcceptLoss: a permanently lost group must not block the removal
 		notes = "it was not removed from " + problem.OneLine(err)
-	}
-	if quarantinedIn(ps) > 0 { // group 0 warns only of its own
-		notes = problem.Lines(notes, quarantined[0])
 	}
 	ps = slices.DeleteFunc(ps, func(p route.Answer[*api.Drive]) bool { return p.Err != nil })
 	answers := onParts(ctx, h, ps, apiv1.RemoveDrive, func(_ uint32, name string) (api.DriveRemove, error) {
@@ -404,6 +390,8 @@ func (h *AllGroups) removeDrive(ctx context.Context, req api.DriveRemove) (api.D
 	for _, a := range answers {
 		if a.Value.Error != "" {
 			waiting = problem.Lines(waiting, fmt.Sprintf("group %d: %s", a.Group, a.Value.Error))
+		} else if left := quarantineLosses(req.Name, a.Value.QuarantinedBytes); left != nil {
+			notes = problem.Lines(notes, fmt.Sprintf("group %d: %s", a.Group, left[0]))
 		}
 		if req.AcceptLoss && a.Value.Note != "" {
 			notes = problem.Lines(notes, fmt.Sprintf("group %d: %s", a.Group, a.Value.Note))
@@ -413,7 +401,7 @@ func (h *AllGroups) removeDrive(ctx context.Context, req api.DriveRemove) (api.D
 	var err error
 	if waiting == "" {
 		d, err = h.drives.removeDrive(ctx, req)
-	} else if err = h.drives.confirmWithout(ctx, req.Name, quarantined...); err == nil {
+	} else if err = h.drives.confirmWithout(ctx, req.Name); err == nil {
 		if d, _, err = h.drives.retire(ctx, req); err == nil {
 			d = h.withParts(ctx, d)
 			d.Error = waiting

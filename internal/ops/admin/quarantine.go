@@ -191,7 +191,12 @@ func quarantineLosses(name string, bytes int64) []string {
 	if bytes == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("Drive %s has %s of quarantined data that were not copied to other drives. If you may want them back, "+
-		"or want to undo a rollback, keep the drive as it is. %s copies those of this store, if there is space.",
-		name, units.FormatSize(bytes), shell.Inline("strake drive evacuate %s", name))}
+	return []string{fmt.Sprintf("Drive %s has %s of quarantined data that could not be copied to other drives. "+
+		"Keep it as it is if you may want them back, or want to undo a rollback.", name, units.FormatSize(bytes))}
+}
+
+// quarantineNote is the note of a leaving drive that has only quarantined data left.
+func quarantineNote(name string, bytes int64) string {
+	return fmt.Sprintf("all data in use is copied. Leave its disk in for %s of quarantined data: %s copies what it can of them",
+		units.FormatSize(bytes), shell.Inline("strake drive remove %s", name))
 }

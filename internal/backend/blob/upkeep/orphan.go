@@ -56,8 +56,9 @@ type Observer struct {
 type orphanSweep struct {
 	*collector
 	request   GCOptions
-	adoptOnly bool // delete nothing
-	awakeOnly bool // leave out the drives that spin down
+	adoptOnly bool          // delete nothing
+	awakeOnly bool          // leave out the drives that spin down
+	evacuated fsapi.DriveID // counts as leaving, whatever its state; may be 0
 	observer  Observer
 	task      *job.Task
 	report    OrphanReport

@@ -78,8 +78,9 @@ func (gc *collector) QuarantineDeadOn(ctx context.Context, id fsapi.DriveID) err
 	return err
 }
 
-// evacuateQuarantine is the last step of a job that empties a drive. It fails if trying again may copy more.
-func (gc *collector) evacuateQuarantine(ctx context.Context, id fsapi.DriveID) (LeftBehind, error) {
+// EvacuateQuarantine copies the quarantined data off a drive that is about to be forgotten, or rebuilds it if the drive is dead.
+// That takes a sweep, unless there is none. It fails if the drive works, and trying again may copy more.
+func (gc *collector) EvacuateQuarantine(ctx context.Context, id fsapi.DriveID) (LeftBehind, error) {
 	t, err := gc.o.Meta.Timeline(ctx)
 	if err != nil {
 		return LeftBehind{}, err
@@ -92,20 +93,24 @@ func (gc *collector) evacuateQuarantine(ctx context.Context, id fsapi.DriveID) (
 		return left, nil
 	}
 	s := gc.newOrphanSweep(GCOptions{})
+	s.evacuated = id
 	_, sweepErr := s.run(ctx) // it may be that of an unrelated drive
 	if left, err = gc.QuarantinedOn(ctx, id); err != nil {
 		return left, err
 	}
 	unexamined := t.Awaits(id) && !slices.Contains(s.listed, id)
-	if gc.o.Drives.State(id).Readable() && !gc.o.Preserved(id) && (left.Pending > 0 || unexamined) {
+	works := gc.o.Drives.State(id).Readable() || slices.Contains(s.listed, id)
+	if works && !gc.o.Preserved(id) && (left.Pending > 0 || unexamined) {
 		return left, errors.Join(fsapi.Errorf(fsapi.Busy, "the drive's quarantined data could not be copied yet (see 'strake quarantine list')"), s.copyErr, sweepErr)
 	}
 	return left, gc.o.Meta.Sync(ctx)
 }
 
+func (s *orphanSweep) leaves(id fsapi.DriveID) bool { return id == s.evacuated || s.isLeaving(id) }
+
 // copyOffLeavingDrives copies the quarantined segments that the listing has found.
 func (s *orphanSweep) copyOffLeavingDrives(ctx context.Context) error {
-	if s.adoptOnly || !slices.ContainsFunc(slices.Concat(s.listed, s.unlisted), s.isLeaving) {
+	if s.adoptOnly || !slices.ContainsFunc(slices.Concat(s.listed, s.unlisted), s.leaves) {
 		return nil
 	}
 	for _, id := range sortedIDs(s.orphans) {
@@ -128,18 +133,18 @@ func (s *orphanSweep) copyOffLeavingDrives(ctx context.Context) error {
 // copyOff copies what one drive has of a segment if that is necessary, and records the outcome.
 func (s *orphanSweep) copyOff(ctx context.Context, o *orphan, from fsapi.DriveID) error {
 	q := o.quarantine
-	if !s.isLeaving(from) || s.isCopiedOff(&q, from) {
+	if !s.leaves(from) || s.isCopiedOff(&q, from) {
 		return nil
 	}
 	parts := slices.DeleteFunc(slices.Clone(o.parts), func(p adopt.Part) bool { return p.Drive != from })
 	if replicas := o.parts.Replicas(); len(parts) == 0 && len(replicas) > 0 { // the drive is dead, and any replica will do
 		parts = replicas[:1]
 	}
-	if len(parts) == 0 {
-		return nil
-	}
 	var to fsapi.DriveID
 	var err error
+	if len(parts) == 0 {
+		to, err = s.rebuildShard(ctx, o, s.o.ReplacementOf(from))
+	}
 	for i := 0; i < len(parts) && err == nil; i++ {
 		if to, err = s.copyPart(ctx, o, &parts[i], s.o.ReplacementOf(from)); errors.Is(err, fsapi.NoSpace) {
 			to, err = s.copyPart(ctx, o, &parts[i], 0)
@@ -185,15 +190,42 @@ func (s *orphanSweep) copyPart(ctx context.Context, o *orphan, p *adopt.Part, re
 	return copied.Drive, s.limiter.Wait(ctx, p.Size)
 }
 
+// rebuildShard is copyPart for the shard of a dead drive.
+func (s *orphanSweep) rebuildShard(ctx context.Context, o *orphan, replacement fsapi.DriveID) (fsapi.DriveID, error) {
+	found, err := s.adopter.Examine(ctx, o.parts)
+	if err != nil {
+		return 0, err
+	}
+	seg := found.AsDropped().Segment
+	i := slices.IndexFunc(seg.Copies, func(c fsapi.Placement) bool { return slices.Contains(c.Drives, 0) })
+	if i < 0 { // an interrupted sweep has rebuilt it
+		return o.parts[0].Drive, nil
+	}
+	c, p := &seg.Copies[i], o.parts[0]
+	p.Index = slices.Index(c.Drives, 0)
+	p.Size = blob.PartSize(seg.Size, c, p.Index)
+	p.Blob = drive.Blob{Name: blob.PartName(seg.ID, c, p.Index), Size: p.Size}
+	to, err := s.chooseTarget(ctx, o, &p, replacement)
+	if err != nil {
+		return 0, err
+	}
+	if err := s.o.Store.CopyPart(ctx, &seg, c, p.Index, to); err != nil {
+		return 0, err
+	}
+	p.On, p.Drive = to, to.Info().ID
+	o.parts = append(o.parts, p)
+	return p.Drive, nil
+}
+
 // chooseTarget prefers a further drive of the same tier, then one that has the part already, and then another tier.
 func (s *orphanSweep) chooseTarget(ctx context.Context, o *orphan, p *adopt.Part, replacement fsapi.DriveID) (drive.Drive, error) {
 	if s.o.Drives.State(replacement).Writable() && !o.parts.IsOn(replacement) {
 		return s.o.Drives.Drive(replacement)
 	}
-	request := blob.PlacementRequest{Tier: p.On.Info().Tier, Desired: 1, Min: 1, BytesPerDrive: p.Size}
+	request := blob.PlacementRequest{Tier: p.On.Info().Tier, Desired: 1, Min: 1, BytesPerDrive: p.Size, Avoid: []fsapi.DriveID{s.evacuated}}
 	var twin drive.Drive
 	for _, other := range o.parts {
-		if s.isLeaving(other.Drive) {
+		if s.leaves(other.Drive) {
 			continue
 		}
 		if request.SameCopy = append(request.SameCopy, other.Drive); other.Blob.Name == p.Blob.Name {

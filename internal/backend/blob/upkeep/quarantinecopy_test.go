@@ -107,3 +107,26 @@ func TestQuarantineLeavesARetiredDrive(t *testing.T) {
 	r.gc(upkeep.GCOptions{Quarantine: upkeep.RestoreQuarantine})
 	r.wantLostAndFound(data)
 }
+
+// Each drive that had the data dies, and is forgotten before the next one does.
+func TestQuarantineSurvivesDeadDrives(t *testing.T) {
+	for _, layout := range []string{"hot:2", "hot:2+1"} {
+		t.Run(layout, func(t *testing.T) {
+			r, data := copiesRig(t, layout, map[string]int{"hot": 6}), random(1, 60_000)
+			holders := r.unrecorded(data).Copies[0].Drives
+			r.rewind(meta.Rewind{Rollback: true, Hold: true})
+			r.sweep()
+			for _, id := range holders {
+				r.drives[id-1].Clear()
+				r.must(r.set.SetState(id, drive.Offline))
+				if left, err := r.up.EvacuateQuarantine(t.Context(), id); err != nil || left.Total() != 0 {
+					t.Fatalf("left on drive %v: %+v, %v", id, left, err)
+				}
+				r.unplug(r.drives[id-1])
+			}
+			r.wantBlobsAfterGC(len(holders))
+			r.gc(upkeep.GCOptions{Quarantine: upkeep.RestoreQuarantine})
+			r.wantLostAndFound(data)
+		})
+	}
+}

@@ -136,7 +136,7 @@ func (mg *migrator) runRepair(ctx context.Context, t *job.Task) error {
 		after = fsapi.SegmentID{}
 	}
 	if mg.collector.isLeaving(id) {
-		if _, err := mg.collector.evacuateQuarantine(ctx, id); err != nil {
+		if _, err := mg.collector.EvacuateQuarantine(ctx, id); err != nil {
 			return err
 		}
 	}
@@ -189,7 +189,7 @@ func (mg *migrator) runEvacuate(ctx context.Context, t *job.Task) error {
 			return err
 		}
 		if fullPass && found.Load() == 0 {
-			_, err := mg.collector.evacuateQuarantine(ctx, id)
+			_, err := mg.collector.EvacuateQuarantine(ctx, id)
 			return err
 		}
 		after = fsapi.SegmentID{} // repeat until a full pass finds nothing

@@ -79,7 +79,7 @@ func (mg *migrator) runReplace(ctx context.Context, t *job.Task) error {
 
 // finishReplace forgets a drive that no record lists any more.
 func (mg *migrator) finishReplace(ctx context.Context, t *job.Task, from fsapi.DriveID) error {
-	left, err := mg.collector.evacuateQuarantine(ctx, from)
+	left, err := mg.collector.EvacuateQuarantine(ctx, from)
 	if err != nil {
 		return err
 	}
@@ -88,9 +88,16 @@ func (mg *migrator) finishReplace(ctx context.Context, t *job.Task, from fsapi.D
 		return fsapi.Errorf(fsapi.Precondition, "all data in use is copied, but some quarantined data cannot be read or finds no space: "+
 			"add space, run 'strake quarantine release', or keep the old disk and forget it with 'strake drive remove'")
 	}
-	t.SetNote("everything is copied: the old disk can be removed")
-	if left.Foreign > 0 && readable {
-		t.SetNote("all data in use is copied: keep the old disk for the data of another store")
+	timeline, err := mg.o.Meta.Timeline(ctx)
+	switch {
+	case err != nil:
+		return err
+	case timeline.Awaits(from):
+		t.SetNote("everything is copied, but keep the old disk if it may still work: the last recovery could not read it, and it may have newer files")
+	case left.Total() > 0:
+		t.SetNote("everything is copied, except for quarantined data: keep the old disk if you may want that back")
+	default:
+		t.SetNote("everything is copied: the old disk can be removed")
 	}
 	return mg.o.OnReplaced(ctx, from)
 }
