@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"flag"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path"
@@ -101,11 +102,13 @@ func check(t *testing.T, s script) {
 func firstFailure(t *testing.T, s script) (log string, f *failure) {
 	for schedule := uint64(0); schedule < *flagSchedules && f == nil; schedule++ {
 		var out bytes.Buffer
-		cryptotest.SetGlobalRandom(t, schedule<<32+uint64(s.store.number("seed")))
-		synctest.Test(t, func(t *testing.T) { f = run(t.Context(), s, schedule, &out) })
-		if log = out.String(); *flagLog {
-			fmt.Print(log)
+		w := io.Writer(&out)
+		if *flagLog { // at once, for a run that hangs
+			w = io.MultiWriter(w, os.Stdout)
 		}
+		cryptotest.SetGlobalRandom(t, schedule<<32+uint64(s.store.number("seed")))
+		synctest.Test(t, func(t *testing.T) { f = run(t.Context(), s, schedule, w) })
+		log = out.String()
 	}
 	return log, f
 }

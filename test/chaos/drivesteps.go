@@ -1,12 +1,14 @@
 package chaos
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
@@ -85,12 +87,16 @@ func (s *sim) clearFault() error {
 // limitOutages brings all drives back if the current step takes longer than any generated one should. An fsync rightly
 // waits for as long as too few drives respond (D28), so no later step could end that outage.
 func (s *sim) limitOutages() *time.Timer {
-	live := s.liveDrives()
+	live, n, rewound := s.liveDrives(), s.store, s.operator.rewound
 	return time.AfterFunc(s.duration()+time.Hour, func() {
 		for _, d := range live {
 			if !d.responds() {
 				s.logf("the step is blocked, so drive %s returns", d.name)
 				d.setFault(healthy, nil)
+			}
+			if rewound && n == s.store && errors.Is(n.Drives.OpenError(d.id), fsapi.Busy) { // it is newer than the metadata
+				err := n.DriveManager.Change(s.ctx, d.id, api.DriveSet{TakeOver: true})
+				s.logf("the step is blocked, so the operator takes drive %s over: %v", d.name, err)
 			}
 		}
 	})

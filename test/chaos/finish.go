@@ -76,8 +76,8 @@ func (s *sim) repairEverything() error {
 // uncheckedParts matches the error of a scrub that has done all it could, and captures the number of parts that it left.
 var uncheckedParts = regexp.MustCompile(`^it left .* in (\d+) replicas or shards unchecked: `)
 
-// findRot runs a deep scrub. A wiped drive that is being replaced is not retired, so the scrub must say that it could
-// not check the parts there. It may leave nothing else.
+// findRot runs a deep scrub. A wiped drive that is being replaced, or has not opened since a start, is offline.
+// The scrub must say that it could not check the parts there. It may leave nothing else.
 func (s *sim) findRot() error {
 	list, err := s.liveSegments()
 	if err != nil {
@@ -86,7 +86,7 @@ func (s *sim) findRot() error {
 	unreachable := 0
 	for i := range list {
 		for _, p := range s.partsOf(&list[i].Segment) {
-			if p.drive.wiped && s.stateOf(p.drive) != drive.Retired {
+			if p.drive.wiped && s.store.Drives.Set.State(p.drive.id) != drive.Retired {
 				unreachable++
 			}
 		}
