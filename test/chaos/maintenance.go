@@ -86,6 +86,19 @@ func (s *sim) evacuateDrive(old, spare *simDrive) error {
 	if err != nil {
 		return err
 	}
+	err = s.upkeepUntil(func() error { // the job leaves condemned segments to GC
+		held, _, err := s.store.Upkeep.CountSegmentsOn(s.ctx, old.id)
+		if err == nil && held > 0 {
+			return fmt.Errorf("drive %s still has %d segments", old.name, held)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if _, err := s.store.Upkeep.EvacuateQuarantine(s.ctx, old.id); err != nil { // as 'drive remove' does
+		return err
+	}
 	_, err = s.store.DriveManager.Forget(s.ctx, old.id)
 	return err
 }
