@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -8,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -89,6 +92,69 @@ func TestUndoInGroup(t *testing.T) {
 	leader().same("far", "/late", late)
 }
 
+// TestQuarantineOutlivesNodes: what a rollback has quarantined keeps all its copies when one node leaves and another dies.
+func TestQuarantineOutlivesNodes(t *testing.T) {
+	for _, group := range []int{0, 1} {
+		t.Run(fmt.Sprint("group", group), func(t *testing.T) { quarantineOutlivesNodes(t, group) })
+	}
+}
+
+func quarantineOutlivesNodes(t *testing.T, group int) {
+	harness.NightlyOnly(t)
+	n := newNetwork(t)
+	voters, leaving, dying := []*machine{n.machine(), n.machine(), n.machine()}, n.machine(), n.machine()
+	one, inGroup := voters[0], fmt.Sprint("--group=", group)
+	one.start()
+	one.run("cluster", "init")
+	voters[1].join(one)
+	voters[2].join(one)
+	n.voters(3, voters...)
+	if group != 0 {
+		one.run("cluster", "group", "add")
+	}
+	leader := func() *machine {
+		if group == 0 {
+			return n.firstLeader(voters...)
+		}
+		return named(voters, n.groups(1, voters...)[0].Leader)
+	}
+	leaving.join(one, "--role", "storage")
+	dying.join(one, "--role", "storage")
+	leader().in(group).drives(5)
+	one.run("volume", "create", "data", inGroup, "--policy", "copies=hot:2")
+	one.run("flush", "--copies")
+	at := time.Now().UTC().Format(time.RFC3339Nano)
+	var files []string
+	for i := range 30 { // enough for each drive to get some
+		files = append(files, n.file(1<<20))
+		one.run("put", files[i], fmt.Sprint("/", i), "--volume", "data")
+	}
+	one.run("flush", "--copies")
+	n.restoreOn(leader(), append([]*machine{leaving, dying}, voters...), inGroup, "--at", at)
+	wantCopiesOn := func(drives int) {
+		t.Helper()
+		leader().in(group).drives(drives)
+		q := told[api.Quarantine](one, "quarantine", "list")
+		if len(q.Items) != 1 || len(q.Items[0].Drives) != drives || q.Bytes < int64(2*len(files))<<20 {
+			t.Fatalf("want two copies of %d MiB on %d drives, got %+v", len(files), drives, q)
+		}
+	}
+	wantCopiesOn(5)
+	leaving.run("cluster", "leave", "--wait")
+	wantCopiesOn(4)
+	dying.kill()
+	if err := os.RemoveAll(dying.data); err != nil {
+		t.Fatal(err)
+	}
+	n.until("the dead node is removed", func() string { _, failure := one.try("cluster", "remove", dying.host); return failure })
+	wantCopiesOn(3)
+
+	n.restoreOn(leader(), voters, inGroup, "--undo")
+	for i, file := range files {
+		leader().same("data", fmt.Sprint("/", i), file)
+	}
+}
+
 // restoreOn stops all nodes, runs 'meta restore' on m, and starts them again, as the manual says. It returns the output.
 func (n *network) restoreOn(m *machine, all []*machine, flags ...string) string {
 	n.t.Helper()
@@ -108,7 +174,7 @@ func (n *network) restoreOn(m *machine, all []*machine, flags ...string) string 
 	for _, o := range others {
 		o.start()
 	}
-	n.voters(len(all), all...)
+	n.voters(3, all...)
 	m.drives(len(all))
 	return out
 }

@@ -86,6 +86,12 @@ func (p Process) Runs(other Process) (runs, known bool) {
 	return false, errors.Is(err, os.ErrProcessDone)
 }
 
+// SameDataDir reports whether p uses the very data directory of other, and not a copy on a cloned disk.
+func (p Process) SameDataDir(other Process) bool {
+	sameMachine := p.Boot != "" && p.Boot == other.Boot || p.Machine != "" && p.Machine == other.Machine
+	return sameMachine && p.Dir != "" && p.Dir == other.Dir
+}
+
 // replaces reports whether p runs on the hardware of other, in its data directory or after a reboot.
 func (p Process) replaces(other Process) bool {
 	sameDir := p.Dir != "" && p.Dir == other.Dir

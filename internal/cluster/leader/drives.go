@@ -187,7 +187,7 @@ func (a *adopter) forgetRemoved(ctx context.Context) (left bool) {
 		}
 		held, _, err := a.ns.o.Upkeep().CountSegmentsOn(ctx, rec.ID)
 		if err == nil && held == 0 {
-			err = a.ns.forgetDrive(ctx, rec.ID)
+			err = a.ns.o.Drives().ForgetEmptied(ctx, rec.ID)
 		}
 		if err != nil && ctx.Err() == nil {
 			a.ns.n.Log.Warn("cannot forget a drive of a removed node yet", "drive", rec.Name, "err", err)
@@ -195,13 +195,4 @@ func (a *adopter) forgetRemoved(ctx context.Context) (left bool) {
 		left = left || held > 0 || err != nil
 	}
 	return left
-}
-
-// forgetDrive forgets the empty drive of a node that is gone, after rebuilding its share of the quarantined data.
-func (ns *Nodes) forgetDrive(ctx context.Context, id fsapi.DriveID) error {
-	if _, err := ns.o.Upkeep().EvacuateQuarantine(ctx, id); err != nil {
-		return err
-	}
-	_, err := ns.o.Drives().Forget(ctx, id)
-	return err
 }

@@ -96,7 +96,7 @@ func (r replacer) forgetIfEmpty(ctx context.Context, rec meta.DriveRecord) error
 	}
 	held, _, err := r.ns.o.Upkeep().CountSegmentsOn(ctx, rec.ID)
 	if err == nil && held == 0 {
-		err = r.ns.forgetDrive(ctx, rec.ID)
+		err = r.ns.o.Drives().ForgetEmptied(ctx, rec.ID)
 	}
 	return err
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/rollback"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/shell"
 )
 
 // A copy of a store has its keys, and often its configuration, so it would replace and expire the backups in backup.to.
@@ -57,8 +58,14 @@ func (g *Guard) ClaimBackupPlace(ctx context.Context, where string, onRequest bo
 	}
 	used := left
 	if !left || onRequest {
-		if used, err = c.writerRuns(ctx, p, t); err != nil && !refusesWrites(err) {
+		used, err = c.writerRuns(ctx, p, t)
+		switch {
+		case err == nil:
+		case !refusesWrites(err):
 			return nil, err
+		case c.hasOtherCopy() && !onRequest:
+			return nil, fsapi.Errorf(fsapi.KindOf(err), "cannot ask whether another copy of this store still keeps its backups there: %w. "+
+				"If that one is gone, run %s", err, shell.Inline("strake meta backup --to %s", where))
 		}
 	}
 	switch {

@@ -3,6 +3,7 @@ package drives
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -47,6 +48,13 @@ func TestBackupClaimAcrossMachines(t *testing.T) {
 		running, stop := context.WithCancel(ctx)
 		go claim.Hold(running, place)
 		time.Sleep(time.Hour + time.Minute)
+		var full atomic.Bool
+		r.capBuckets(&full)
+		full.Store(true)
+		if _, err := trial.ClaimBackupPlace(ctx, where, false); !errors.Is(err, fsapi.NoSpace) {
+			t.Errorf("without room for a knock: %v", err)
+		}
+		full.Store(false)
 		if _, err := trial.ClaimBackupPlace(ctx, where, false); !errors.Is(err, fsapi.CodeTakenByClone) {
 			t.Errorf("beside a running server: %v", err)
 		}

@@ -73,7 +73,7 @@ func (m *Manager) Forget(ctx context.Context, id fsapi.DriveID) (api.Drive, erro
 		const kept = "it still has newer metadata than the store was recovered from: 'strake extract --history' reads its files"
 		note = problem.Lines(note, kept)
 		m.n.Log.Warn("a drive was removed, and "+kept, "drive", rec.Name, "where", rec.Where)
-	} else if err == nil { // it was open
+	} else if err == nil && !m.Table.Guard.isUnasked(id) { // it was open, and claimed
 		err := m.release(ctx, rec)
 		if err != nil && !errors.Is(err, fsapi.NotExist) && !errors.Is(err, fsapi.Stale) { // its disk is elsewhere
 			m.n.Log.Warn("a drive that was removed keeps the mark of this store, where it is: "+
@@ -89,6 +89,20 @@ func (m *Manager) Forget(ctx context.Context, id fsapi.DriveID) (api.Drive, erro
 		Note: note,
 		ID:   id.String(), Name: rec.Name, Kind: rec.Kind, Location: rec.Where, Tier: rec.Tier, Domain: rec.Domain, State: "removed",
 	}, nil
+}
+
+// ForgetEmptied is Forget for a drive without recorded segments. It first copies or rebuilds the drive's share of the
+// quarantined data, which can take hours. It returns fsapi.Busy if another attempt may save more of that.
+func (m *Manager) ForgetEmptied(ctx context.Context, id fsapi.DriveID) error {
+	before, _ := m.Table.Record(id)
+	if _, err := m.upkeep.EvacuateQuarantine(ctx, id); err != nil {
+		return err
+	}
+	if rec, recorded := m.Table.Record(id); !recorded || rec.State != before.State { // a command has decided meanwhile
+		return nil
+	}
+	_, err := m.Forget(ctx, id)
+	return err
 }
 
 // Change applies a request to the record of a drive, and reopens the drive if necessary.
@@ -156,19 +170,23 @@ func (m *Manager) reclaim(ctx context.Context, rec meta.DriveRecord) error {
 	m.Table.mu.Lock()
 	w, old := m.Table.watched[rec.ID], m.Table.recs[rec.ID]
 	m.Table.mu.Unlock()
+	wasUnasked := m.Table.Guard.isUnasked(rec.ID)
 	if w != nil {
 		c, ok := undecorated(w).(drive.OwnerChecker)
 		if !ok {
 			return nil
 		}
-		if err := c.CheckOwner(ctx); !errors.Is(err, fsapi.NoDevice) {
+		if err := c.CheckOwner(ctx); !errors.Is(err, fsapi.NoDevice) && !wasUnasked {
 			return err
 		}
 		if err := m.drop(rec.ID); err != nil {
 			return err
 		}
 	}
-	if err := m.claim(ctx, rec); err != nil {
+	err := m.claim(ctx, rec)
+	// The metadata has the claim then, and the bucket gets it when there is room.
+	deferred := wasUnasked && !m.Table.Guard.isUnasked(rec.ID) && fsapi.FailureOf(err) == fsapi.FailureFull
+	if err != nil && !deferred {
 		if w != nil { // it was dropped, and must stay listed and be retried
 			_ = m.startWithin(ctx, old, OpenTimeout) // the table says why it is not open
 		}

@@ -295,6 +295,7 @@ func (m *Manager) claimHook(rec meta.DriveRecord, mine identity.Incarnation, tak
 		if err := m.Table.Guard.admit(ctx, rec, found, takeOver, restored); err != nil {
 			return err
 		}
+		m.Table.Guard.unasked.Delete(rec.ID)
 		if takeOver {
 			if err := m.Table.Guard.noteTakeOver(ctx, rec.ID, found); err != nil {
 				return err
@@ -317,6 +318,9 @@ func (m *Manager) claimHook(rec meta.DriveRecord, mine identity.Incarnation, tak
 // and shared engines fence other servers themselves. Otherwise the drive's mark must be current and come from
 // this data directory, whose lock this process holds. A copied directory has another identity.
 func (g *Guard) soleServer(ctx context.Context, d drive.Drive) bool {
+	if g.isUnasked(d.Info().ID) {
+		return false
+	}
 	if !g.embedded() {
 		return true
 	}

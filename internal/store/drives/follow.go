@@ -10,6 +10,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
@@ -66,9 +67,11 @@ func (s *Sharing) Prepare(ctx context.Context, from Source) {
 // Follow reconciles the parts of a further group with each new catalog, until ctx ends.
 func (s *Sharing) Follow(ctx context.Context, from Source) {
 	s.source.Store(&from)
+	removals := &partRemovals{results: map[fsapi.DriveID]chan error{}}
+	defer removals.running.Wait()
 	for {
 		c, changed := from.Catalog()
-		p := followPass{Sharing: s, from: from, catalog: c, next: followInterval, failures: map[string]followFailure{}}
+		p := followPass{Sharing: s, from: from, catalog: c, next: followInterval, failures: map[string]followFailure{}, removals: removals}
 		if c != nil {
 			p.run(ctx)
 		}
@@ -151,6 +154,13 @@ type followPass struct {
 	parents  map[fsapi.DriveID]fsapi.DriveID // as in sharedView
 	failures map[string]followFailure
 	next     time.Duration // until the next pass
+	removals *partRemovals
+}
+
+// partRemovals are the calls of Manager.ForgetEmptied that may outlast a pass.
+type partRemovals struct {
+	running sync.WaitGroup
+	results map[fsapi.DriveID]chan error
 }
 
 func (p *followPass) run(ctx context.Context) {
@@ -434,10 +444,28 @@ func (p *followPass) followState(ctx context.Context, part meta.DriveRecord, d S
 	}
 	p.next = followRetry
 	sum, err := t.tally.Summary(ctx)
-	if err == nil && sum.Ready && sum.Drives[part.ID].Parts.Segments == 0 {
-		_, err = p.m.Forget(ctx, part.ID) // it refuses if a segment is there after all
+	if err != nil || !sum.Ready || sum.Drives[part.ID].Parts.Segments > 0 {
+		return err
 	}
-	return err
+	return p.forget(ctx, part.ID)
+}
+
+// forget starts or checks the removal of an empty part. Its quarantined data may take hours to rebuild, which must not hold up
+// the other drives.
+func (p *followPass) forget(ctx context.Context, id fsapi.DriveID) error {
+	done := p.removals.results[id]
+	if done == nil {
+		done = make(chan error, 1)
+		p.removals.results[id] = done
+		p.removals.running.Go(func() { done <- p.m.ForgetEmptied(ctx, id) })
+	}
+	select {
+	case err := <-done:
+		delete(p.removals.results, id)
+		return err
+	case <-p.m.n.Clock.After(followRetry):
+		return nil
+	}
 }
 
 // setState changes the state of a part. One with the only copy of data is drained, and never retired.

@@ -53,6 +53,8 @@ type Guard struct {
 	onRestart  func()                    // restarts the server; nil: this is a tool
 	conflicts  chan fsapi.DriveID        // a drive that opened after the start and is newer than the metadata
 	stopped    sync.Map                  // incarnations whose servers are known to have stopped
+	unasked    sync.Map                  // ids of buckets that were too full for the knock of recovered metadata
+	askAgain   chan fsapi.DriveID        // one of those that has room now
 }
 
 func newGuard(ctx context.Context, m *Manager) (*Guard, error) {
@@ -61,7 +63,7 @@ func newGuard(ctx context.Context, m *Manager) (*Guard, error) {
 	if err != nil {
 		return nil, err
 	}
-	g := &Guard{m: m, t: m.Table, n: n, o: m.o, ledger: ledger, conflicts: make(chan fsapi.DriveID, 1)}
+	g := &Guard{m: m, t: m.Table, n: n, o: m.o, ledger: ledger, conflicts: make(chan fsapi.DriveID, 1), askAgain: make(chan fsapi.DriveID, 1)}
 	g.self = lockHolder(n)
 	g.self.Voter = m.o.Voter != nil
 	g.tracker = rollback.NewTracker(rollback.Options{
@@ -102,7 +104,7 @@ func (g *Guard) ReadOnly() bool { return g.hold != nil || g.o.Follower }
 // reconciled reports whether the copies on a drive can be relied on: it is not an older image that waits
 // to be reconciled. It does no I/O.
 func (g *Guard) reconciled(id fsapi.DriveID) bool {
-	if g.hold != nil && slices.Contains(g.hold.Older, id) {
+	if g.hold != nil && slices.Contains(g.hold.Older, id) || g.isUnasked(id) {
 		return false
 	}
 	return g.o.Follower || g.tracker.Reconciled(id) // a follower's ledger is that of its start
@@ -130,7 +132,7 @@ func (g *Guard) tracks(rec *meta.DriveRecord) bool {
 // prepare raises the generation of a drive that was just opened, and sets how its mark is polled. It returns
 // nil for a drive without generations.
 func (g *Guard) prepare(ctx context.Context, rec meta.DriveRecord, w *watch.Drive) *rollback.Tracked {
-	if !g.tracks(&rec) {
+	if !g.tracks(&rec) || g.isUnasked(rec.ID) {
 		return nil
 	}
 	s := rollback.Spec{Drive: w, Incarnation: g.t.incarnation(rec.ID).String(), Every: dirAdvance, Poll: dirPoll}
@@ -273,6 +275,7 @@ func (g *Guard) Run(ctx context.Context) error {
 	var tracking sync.WaitGroup
 	defer tracking.Wait()
 	tracking.Go(func() { _ = g.tracker.Run(ctx) }) // it has no errors
+	tracking.Go(func() { g.reopenToAsk(ctx) })
 	if g.o.Shared {
 		tracking.Go(func() { g.runPresence(ctx) })
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/core/tolerance"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
@@ -39,6 +40,8 @@ type Probe struct {
 	Locked bool
 	// Waiting is called before each wait, with an upper bound of its length.
 	Waiting func(limit time.Duration)
+	// needsRoom fails for a full bucket, in which a running server can neither answer nor correct an old mark.
+	needsRoom bool
 }
 
 // IsShared reports whether other machines may reach a place.
@@ -73,15 +76,25 @@ func (p Probe) InUse(ctx context.Context, where string, keys *api.BucketKeys) (b
 	if m.Lineage == engineName(p.Node) { // the engine fences that server
 		return false, nil
 	}
+	if p.needsRoom && t.inBucket {
+		err := t.probeRoom()
+		if refusesWrites(err) && lockHolder(p.Node).SameDataDir(m.Process) {
+			return false, nil
+		}
+		if err != nil {
+			return false, err
+		}
+	}
 	return p.writerRuns(ctx, t, m)
 }
 
 // probeTarget is a place that is open for reading, and for knocking.
 type probeTarget struct {
 	drive.Drive
-	inBucket bool
-	knock    func(text string) error
-	owner    func() (identity.Owner, error) // only in a bucket
+	inBucket  bool
+	knock     func(text string) error
+	owner     func() (identity.Owner, error) // only in a bucket
+	probeRoom func() error                   // likewise
 }
 
 // ownersMark returns the mark in which the owner of the place answers knocks.
@@ -122,7 +135,8 @@ func (p Probe) open(ctx context.Context, where string, keys *api.BucketKeys) (pr
 		return probeTarget{}, errors.Join(err, store.Close())
 	}
 	owner := func() (identity.Owner, error) { return bucket.ReadOwner(ctx, store) }
-	return probeTarget{Drive: d, inBucket: true, owner: owner, knock: func(text string) error {
+	probeRoom := func() error { return object.ProbeFreeSpace(ctx, store, 0) }
+	return probeTarget{Drive: d, inBucket: true, owner: owner, probeRoom: probeRoom, knock: func(text string) error {
 		_, err := object.PutBytes(ctx, store, rollback.KnockName, []byte(text), object.Condition{})
 		return err
 	}}, nil
@@ -238,17 +252,56 @@ func (g *Guard) leaveUntrackedToLiving(ctx context.Context, rec meta.DriveRecord
 	return refuseCopy(rec, found)
 }
 
-// usedByOriginal is Probe.InUse for a drive of recovered metadata. A place that refuses the knock counts as unused.
+// usedByOriginal is Probe.InUse for a drive of recovered metadata.
+//
+// A full bucket takes neither the knock nor the answer. Its error makes the drive open for reading, with a deferred claim.
+// That claim comes here again once there is room, but within the timeout of a write. So the drive is reopened to be asked.
 func (g *Guard) usedByOriginal(ctx context.Context, rec meta.DriveRecord) (bool, error) {
+	if g.isUnasked(rec.ID) && g.t.Get(rec.ID).Watch != nil {
+		select {
+		case g.askAgain <- rec.ID:
+		default: // the next write tries again
+		}
+		return false, fsapi.Errorf(fsapi.NoSpace, "drive %s was too full to ask whether the old server still runs", rec.Name)
+	}
 	keys, err := g.t.StoredKeys(rec)
 	if err != nil {
 		return false, err
 	}
-	used, err := g.probe(rec.Where).InUse(ctx, rec.Where, keys)
-	if err != nil && !refusesWrites(err) {
-		return false, err
+	probe := g.probe(rec.Where)
+	probe.needsRoom = true
+	used, err := probe.InUse(ctx, rec.Where, keys)
+	switch {
+	case rec.Kind != KindBucket && refusesWrites(err): // its lock decides
+		return false, nil
+	case fsapi.FailureOf(err) == fsapi.FailureFull:
+		g.n.Log.Warn("a bucket is too full to ask whether the old server still runs, and is only read until it has room",
+			"drive", rec.Name, "if_it_is_gone", "strake drive set "+shell.Quote(rec.Name)+" --take-over")
+		g.unasked.Store(rec.ID, struct{}{})
+	case err == nil:
+		g.unasked.Delete(rec.ID)
 	}
-	return used, nil
+	return used, err
+}
+
+// isUnasked reports whether the original store may still use a drive: see usedByOriginal.
+func (g *Guard) isUnasked(id fsapi.DriveID) bool {
+	_, unasked := g.unasked.Load(id)
+	return unasked
+}
+
+// reopenToAsk serves usedByOriginal until ctx ends.
+func (g *Guard) reopenToAsk(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case id := <-g.askAgain:
+			if g.isUnasked(id) && g.t.Get(id).Watch != nil {
+				g.reopen(ctx, id)
+			}
+		}
+	}
 }
 
 // Unserved reports whether metadata was restored from the drives, and no server has changed it since.
