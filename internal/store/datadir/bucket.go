@@ -57,7 +57,7 @@ func partsByURL(m Machine, meter *billing.Meter) PartOpener {
 // keyring in it. It refuses a partly loaded or partly lost store. For a new store, openKeys creates the keyring
 // afterwards.
 func (n *Node) OpenSharedDir(ctx context.Context, mode Mode) error {
-	if err := n.refuseOwnStore(); err != nil {
+	if err := n.RefuseOwnStore(); err != nil {
 		return err
 	}
 	lock, err := n.Dir.Take(n.FS)
@@ -156,8 +156,8 @@ func (n *Node) loadWithRetry(ctx context.Context, mode Mode, load func() ([]byte
 	}
 }
 
-// refuseOwnStore keeps a directory that holds a store from becoming a cache.
-func (n *Node) refuseOwnStore() error {
+// RefuseOwnStore returns fsapi.Exist for a directory that holds a store, which must not become a cache.
+func (n *Node) RefuseOwnStore() error {
 	if _, err := n.FS.Stat(n.Dir.Meta()); err == nil && n.Config.Engine.TiKV() {
 		return fsapi.Errorf(fsapi.Exist,
 			"%s has metadata of its own, in %s: bring it to TiKV with strake meta dump and strake meta load, and move it away; "+

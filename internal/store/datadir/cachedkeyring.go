@@ -19,18 +19,48 @@ import (
 // newerKeyringPrefix begins the name of a cached keyring whose keys the shared one may still lack.
 const newerKeyringPrefix = "keyring.newer-"
 
-// cacheKeyring replaces the cached keyring by the shared one. A cache that is not older waits in a file for
-// salvageNewerKeyrings, since this process may never become the writer.
-func (n *Node) cacheKeyring(shared []byte) error {
-	cached, _ := osfs.ReadFile(n.FS, n.Dir.Keyring()) // an unreadable cache counts as damaged
-	if bytes.Equal(cached, shared) {
-		return nil // the disk may be full
+// cachedStoreFile has the SHA-256 of the URL of the store whose keyring is cached. Generations compare only within one store.
+const cachedStoreFile = "keyring.store"
+
+func (n *Node) cachedStoreText() []byte {
+	return fmt.Appendf(nil, "%x\n", sha256.Sum256([]byte(n.Config.Engine.URL)))
+}
+
+func (n *Node) cachesThisStore() bool {
+	text, _ := osfs.ReadFile(n.FS, filepath.Join(n.Dir.Path, cachedStoreFile))
+	return bytes.Equal(text, n.cachedStoreText())
+}
+
+func (n *Node) noteCachedStore() {
+	if !n.cachesThisStore() {
+		_ = osfs.ReplaceFile(n.FS, filepath.Join(n.Dir.Path, cachedStoreFile), n.cachedStoreText(), 0o600) // without it, more is kept
 	}
-	sharedGeneration, err := keyring.Generation(shared)
+}
+
+// cacheKeyring replaces the cached keyring by the shared one. It drops a predecessor, which a revoked password may open.
+func (n *Node) cacheKeyring(shared []byte) error {
+	generation, err := keyring.Generation(shared)
 	if err != nil {
 		return err
 	}
-	if generation, damaged := keyring.Generation(cached); damaged == nil && generation >= sharedGeneration {
+	if !n.cachesThisStore() {
+		generation = 0
+	}
+	return n.replaceCache(shared, generation)
+}
+
+// CacheRestoredKeyring durably replaces the cached keyring by the wrapped one of a backup or dump. The store gets the keys
+// that only the cache had when it is next opened for writing. The caller holds the lock of the data directory.
+func (n *Node) CacheRestoredKeyring(data []byte) error { return n.replaceCache(data, 0) }
+
+// replaceCache overwrites the cached keyring. One of generation keepFrom or later waits in a file for salvageNewerKeyrings,
+// since this process may never become the writer.
+func (n *Node) replaceCache(data []byte, keepFrom uint64) error {
+	cached, _ := osfs.ReadFile(n.FS, n.Dir.Keyring()) // an unreadable cache counts as damaged
+	if bytes.Equal(cached, data) {
+		return nil // the disk may be full
+	}
+	if generation, damaged := keyring.Generation(cached); damaged == nil && generation >= keepFrom {
 		sum := sha256.Sum256(cached)
 		path := filepath.Join(n.Dir.Path, fmt.Sprintf("%s%x", newerKeyringPrefix, sum[:8]))
 		n.Log.Warn("the cached keyring may have keys that the store's lacks: keeping a copy", "store", n.Config.Engine.URL, "file", path)
@@ -38,7 +68,7 @@ func (n *Node) cacheKeyring(shared []byte) error {
 			return fsapi.Wrap(fsapi.IO, err, "write "+path)
 		}
 	}
-	return fsapi.Wrap(fsapi.IO, osfs.ReplaceFile(n.FS, n.Dir.Keyring(), shared, 0o600), "write "+n.Dir.Keyring())
+	return fsapi.Wrap(fsapi.IO, osfs.ReplaceFile(n.FS, n.Dir.Keyring(), data, 0o600), "write "+n.Dir.Keyring())
 }
 
 // salvageNewerKeyrings adds the keys that cacheKeyring has set aside to the shared keyring. Only the writer may call it.

@@ -52,6 +52,9 @@ func (n *Node) openKeys(ctx context.Context) error {
 		return err
 	}
 	n.OnClose(n.Keys.Close)
+	if n.Config.Engine.Shared() {
+		n.noteCachedStore()
+	}
 	return nil
 }
 
