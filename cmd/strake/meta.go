@@ -181,6 +181,7 @@ func writeNew(path string, write func(io.Writer) error) error {
 type metaLoadCmd struct {
 	configFlags
 	File       string `arg:"" help:"Dump to read, encrypted or not; - is standard input."`
+	DryRun     bool   `help:"Show which files would be lost, and change nothing."`
 	ServerGone bool   `help:"The old server is destroyed or switched off: wait 25 seconds for a sign of it in a bucket, instead of up to 16 minutes."`
 }
 
@@ -199,6 +200,7 @@ type metaRestoreCmd struct {
 	DryRun bool     `help:"Show what would be restored and which files would be lost, and change nothing."`
 
 	ServerGone   bool `help:"The old server is destroyed or switched off: wait 25 seconds for a sign of it in a bucket, instead of up to 16 minutes."`
+	WithMoved    bool `help:"Also restore the volumes that have moved out of metadata group 0 since. The moved ones stay, under other names."`
 	LoseRetained bool `help:"Restore even if files under retention, or their protection, are lost by it. They are listed."`
 	AcceptLoss   bool `help:"Undo even if the quarantine has ended, and the content of some files is gone; or if the journal in a bucket has a further gap."`
 }

@@ -62,7 +62,8 @@ func (c *metaLoadCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	if err := (&restorer{survivors: *survivors}).refuseHealthy(cfg.Group); err != nil {
+	by := restorer{survivors: *survivors, dryRun: c.DryRun}
+	if err := by.refuseHealthy(cfg.Group); err != nil {
 		return err
 	}
 	in := &progressStream{bar: newProgress(g), what: "read the dump", r: os.Stdin}
@@ -82,11 +83,14 @@ func (c *metaLoadCmd) Run(g *globals) error {
 	if in.total == 0 { // a pipe or terminal may block
 		in.r = untilInterrupted(g.ctx, in.r)
 	}
-	loaded, err := recovery.MetaLoad(g.ctx, cfg, in, ask, c.ServerGone)
+	loaded, err := recovery.MetaLoad(g.ctx, cfg, in, recovery.LoadRequest{DryRun: c.DryRun, ServerGone: c.ServerGone, Ask: ask, Vet: by.vet()})
 	if err != nil {
 		return err
 	}
 	in.bar.clear()
+	if c.DryRun {
+		return c.printRestored(g, &loaded, true)
+	}
 	g.noteAll(loaded.Lines(false))
 	if loaded.Undoable {
 		g.noteAll([]string{"the dump may lack later changes; " + c.undoAdvice(g, cfg.Group)})
@@ -184,7 +188,7 @@ func (c *metaRestoreCmd) restore(g *globals, by *restorer, cfg config.Config, fr
 	defer v.bar.clear()
 	req := recovery.RestoreRequest{
 		At: c.At.Time, Undo: c.Undo, From: from.backups, Drives: from.drives, DryRun: c.DryRun,
-		LoseRetained: c.LoseRetained, AcceptLoss: c.AcceptLoss, Ask: passwordPrompt(), Vet: by.vet(),
+		LoseRetained: c.LoseRetained, AcceptLoss: c.AcceptLoss, WithMoved: c.WithMoved, Ask: passwordPrompt(), Vet: by.vet(),
 		ServerGone: c.ServerGone || g.askedCluster(&by.survivors, cfg.Group),
 	}
 	if c.goesBack() {
@@ -210,6 +214,8 @@ func (f configFlags) printRestored(g *globals, r *recovery.RestoreResult, dryRun
 	switch {
 	case g.JSON: // one line, as the events are
 		return json.NewEncoder(g.out.w).Encode(r)
+	case dryRun && r.As.IsZero():
+		fmt.Fprintln(g.out.w, "would load the metadata")
 	case dryRun:
 		fmt.Fprintf(g.out.w, "would restore the metadata as of %s\n", r.As.Format(time.RFC3339Nano))
 	default:

@@ -107,6 +107,7 @@ func TestSalvageRetiredLog(t *testing.T) {
 }
 
 // TestRollbackPastMoves: volumes that have moved out of group 0 or into it keep their names and their present files.
+// On request their earlier files come back too, and an undo reverts that.
 func TestRollbackPastMoves(t *testing.T) {
 	harness.NightlyOnly(t)
 	n := newNetwork(t)
@@ -120,16 +121,26 @@ func TestRollbackPastMoves(t *testing.T) {
 	one.run("cluster", "group", "add")
 	n.groups(1, all...)
 	moves := map[string][]string{"out": {"0", "1"}, "in": {"1", "0"}, "back": {"0", "1", "0"}, "again": {"1", "0", "1"}}
-	early, late := n.file(1<<20), n.file(1<<20)
+	early, overwritten, late := n.file(1<<20), n.file(1<<20), n.file(1<<20)
 	for volume, groups := range moves {
 		one.run("volume", "create", volume, "--group", groups[0], "--policy", "copies=hot:2")
 		one.run("put", early, "/early", "--volume", volume)
+		one.run("put", overwritten, "/late", "--volume", volume)
+	}
+	for _, group := range []string{"1", "0"} { // it has arrived by a move, too
+		one.run("volume", "move", "out", "--group", group, "--wait")
 	}
 	one.run("flush", "--copies")
+	one.run("volume", "move", "back", "--group", "1") // this move is under way at that time
 	at := time.Now().UTC().Format(time.RFC3339Nano)
 	for volume, groups := range moves {
 		for _, group := range groups[1:] {
-			one.run("volume", "move", volume, "--group", group, "--wait")
+			n.until("the volume has moved", func() string {
+				if _, failure := one.try("volume", "move", volume, "--group", group, "--wait"); !strings.Contains(failure, "keeps volume "+volume+" already") {
+					return failure
+				}
+				return ""
+			})
 		}
 		one.run("put", late, "/late", "--volume", volume)
 	}
@@ -142,6 +153,29 @@ func TestRollbackPastMoves(t *testing.T) {
 		one.same(volume, "/late", late)
 		one.run("put", late, "/new", "--volume", volume)
 	}
+
+	t.Log(n.restoreOn(one, all, "--at", at, "--with-moved"))
+	n.groups(1, all...)
+	for _, volume := range []string{"out", "back"} {
+		one.same(volume, "/late", overwritten)
+		var moved string
+		harness.Until(t, "the moved volume has another name", func() bool {
+			list, _ := one.try("volume", "list")
+			moved = regexp.MustCompile(`\b` + volume + `[-.]\S+`).FindString(list)
+			return moved != ""
+		})
+		one.same(moved, "/new", late)
+		one.run("put", early, "/between", "--volume", volume)
+	}
+	t.Log(n.restoreOn(one, all, "--undo"))
+	n.groups(1, all...)
+	for volume := range moves {
+		one.same(volume, "/new", late)
+	}
+	t.Log(n.restoreOn(one, all, "--undo"))
+	n.groups(1, all...)
+	one.same("out", "/between", early)
+	one.same("back", "/between", early)
 	one.in(1).drives(3)
 	if out, failure := one.try("fsck", "--online"); failure != "" {
 		t.Error(out, failure)

@@ -48,7 +48,8 @@ type carrying struct {
 
 // carry copies into s what it keeps of r.present.
 func (r *rebuild) carry(ctx context.Context, s *staged, what carrying) error {
-	if err := r.keepRoutes(ctx, s, !what.since.IsZero()); err != nil {
+	undo := !what.since.IsZero() // it is to bring back all files, and the hold has kept their content
+	if err := r.keepRoutes(ctx, s, undo || r.withMoved); err != nil {
 		return err
 	}
 	if err := r.keepMovedVolumes(ctx, s); err != nil {
@@ -66,7 +67,7 @@ func (r *rebuild) carry(ctx context.Context, s *staged, what carrying) error {
 	if err := c.Numbers(ctx); err != nil {
 		return err
 	}
-	if err := c.Settings(ctx, what.selected, !what.since.IsZero()); err != nil {
+	if err := c.Settings(ctx, what.selected, undo); err != nil {
 		return err
 	}
 	s.keptAccess = !r.present.truncated

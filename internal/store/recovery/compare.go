@@ -98,7 +98,7 @@ func pathOf(f *meta.RemainingFile) string { return path.Join("/", path.Join(f.Di
 
 // noteUncompared adds to the plan that the metadata which it replaces cannot be read.
 func (s *staged) noteUncompared(why error) {
-	s.Note = uncomparedNote(why)
+	s.Note, s.uncompared = uncomparedNote(why), true
 	s.Warnings = append(s.Warnings, "users, tokens and keys may go back too: if you revoked anybody's access after that time, do so again")
 }
 

@@ -16,59 +16,96 @@ import (
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
+// LoadRequest holds the arguments of MetaLoad. The fields are as in RestoreRequest.
+type LoadRequest struct {
+	DryRun     bool
+	ServerGone bool
+	Ask        func() ([]byte, error)
+	Vet        Vet
+}
+
 // MetaLoad loads a dump into a data directory or shared engine. It returns fsapi.Exist if that has metadata.
-// An encrypted dump includes the keyring; for a plain one the keyring must be in the data directory. ask is as
-// RebuildRequest.Ask. If newer metadata is found, the load is a rollback, and the result says what it has cost.
-// serverGone is as in RestoreRequest.
-func MetaLoad(ctx context.Context, cfg config.Config, in io.Reader, ask func() ([]byte, error), serverGone bool) (RestoreResult, error) {
-	r, err := newRebuild(datadir.Machine{}, cfg, ask, func(api.FsckEvent) error { return nil })
+// An encrypted dump includes the keyring; for a plain one the keyring must be in the data directory. If newer
+// metadata is found, the load is a rollback, and the result says what it has cost.
+func MetaLoad(ctx context.Context, cfg config.Config, in io.Reader, req LoadRequest) (RestoreResult, error) {
+	r, err := newRebuild(datadir.Machine{}, cfg, req.Ask, func(api.FsckEvent) error { return nil })
 	if err != nil {
 		return RestoreResult{}, err
 	}
-	r.serverGone = serverGone
-	return r.load(ctx, in)
+	r.serverGone = req.ServerGone
+	return r.load(ctx, in, req)
 }
 
 // load implements MetaLoad.
-func (r *rebuild) load(ctx context.Context, in io.Reader) (out RestoreResult, err error) {
+func (r *rebuild) load(ctx context.Context, in io.Reader, req LoadRequest) (out RestoreResult, err error) {
 	defer func() { err = errors.Join(err, r.CloseLayers()) }()
 	buf := bufio.NewReaderSize(in, 1<<16)
 	head, err := buf.Peek(len(sealed.Magic))
 	if err != nil && !errors.Is(err, io.EOF) {
 		return out, fsapi.Wrap(fsapi.KindOf(err), err, "read the dump")
 	}
-	lock, err := r.Dir.Take(r.FS)
-	if err != nil {
+	if req.DryRun {
+		r.beginDryRun()
+	}
+	if err := r.lockDir(); err != nil {
 		return out, err
 	}
-	r.OnClose(lock.Close)
 	if err := r.refuseMeta(); err != nil {
 		return out, err
 	}
 	lines := io.Reader(buf)
 	if string(head) == sealed.Magic {
-		lines, err = r.unseal(ctx, buf)
+		lines, err = r.unseal(ctx, buf, req.DryRun)
 	} else {
 		err = r.requireKeyring(ctx)
 	}
 	if err != nil {
 		return out, err
 	}
+	if r.vacant {
+		if err := r.useScratchDir(); err != nil {
+			return out, err
+		}
+	}
 	return r.replace(ctx, procedure{
 		load:    func(ctx context.Context, s *staged) error { return meta.Load(ctx, s.engine, lines) },
-		adjust:  r.adjustLoaded,
+		adjust:  func(ctx context.Context, s *staged) error { return r.adjustLoaded(ctx, s, req) },
+		dryRun:  req.DryRun,
 		consent: consent{retained: true},
 		install: func(ctx context.Context) error {
-			if !r.undoable && r.origin.keyring == nil { // nothing was taken from the drives
-				return nil
+			switch tookFromDrives := r.undoable || r.origin.keyring != nil; {
+			case tookFromDrives:
+				return r.saveKeyring(ctx)
+			case r.keyCopy != nil:
+				return r.putKeyring(r.keyCopy)
 			}
-			return r.saveKeyring(ctx)
+			return nil
 		},
 	})
 }
 
-// adjustLoaded implements procedure.adjust for a dump. If the drives or its origin have later metadata, loading it is a rollback.
-func (r *rebuild) adjustLoaded(ctx context.Context, s *staged) error {
+// adjustLoaded implements procedure.adjust for a dump.
+func (r *rebuild) adjustLoaded(ctx context.Context, s *staged, req LoadRequest) error {
+	if req.DryRun {
+		r.noteRefusal(ctx, &s.Plan)
+	}
+	if err := r.compareDump(ctx, s); err != nil {
+		return err
+	}
+	if req.Vet != nil && r.Config.Group == 0 && r.Keys != nil {
+		if err := req.Vet(ctx, s.meta, r.Keys.StoreKey()); err != nil {
+			return err
+		}
+	}
+	if r.visible == nil {
+		s.Warnings = append(s.Warnings, "the content of the files was not checked: run 'strake fsck' after the load")
+		return nil
+	}
+	return r.surveyContent(ctx, s, r.visible.drives())
+}
+
+// compareDump makes a rollback of the load if the drives or the dump's origin have later metadata.
+func (r *rebuild) compareDump(ctx context.Context, s *staged) error {
 	if r.Config.Engine.TiKV() {
 		return nil
 	}
@@ -80,10 +117,16 @@ func (r *rebuild) adjustLoaded(ctx context.Context, s *staged) error {
 		s.noteUncompared(err)
 		return nil
 	}
-	if !newer && r.origin.url != "" {
-		return r.abandon(ctx, s, nil)
+	if err := s.noteMissing(ctx, r.visible); err != nil {
+		return err
 	}
-	if !newer {
+	switch {
+	case newer:
+	case r.origin.url != "":
+		return r.abandon(ctx, s, nil)
+	case len(s.Missing) > 0: // they may have later metadata
+		return r.abandon(ctx, s, r.visible.drives())
+	default:
 		return nil
 	}
 	if err := r.carry(ctx, s, carrying{selected: isCarried, locations: true}); err != nil {
@@ -132,9 +175,9 @@ func (r *rebuild) findNewerThanDump(ctx context.Context, s *staged) (bool, error
 	return r.present.succeeds(ctx, s.meta)
 }
 
-// unseal decrypts a dump. If the data directory has no keyring, or is only a cache, it first gets the keyring
-// of the dump.
-func (r *rebuild) unseal(ctx context.Context, in io.Reader) (io.Reader, error) {
+// unseal decrypts a dump. Unless dryRun is set, it adds the dump's keys to the keyring of the data directory. If that has
+// none, or is only a cache, it opens the dump's keyring in memory.
+func (r *rebuild) unseal(ctx context.Context, in io.Reader, dryRun bool) (io.Reader, error) {
 	dump, err := sealed.Open(in)
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.KindOf(err), err, "read the dump")
@@ -144,19 +187,23 @@ func (r *rebuild) unseal(ctx context.Context, in io.Reader) (io.Reader, error) {
 		return nil, fsapi.Wrap(fsapi.IO, err, "look into data directory "+r.Dir.Path)
 	}
 	if !made || r.Config.Engine.Shared() {
-		if err := r.putKeyring(dump.Keyring()); err != nil {
+		r.keyCopy = dump.Keyring()
+		if r.Keys, err = datadir.UnlockCopy(ctx, &r.Node, r.keyCopy); err != nil {
 			return nil, err
 		}
-	}
-	if err := r.openKeyring(ctx); err != nil {
+		r.OnClose(r.Keys.Close)
+	} else if err := r.openKeyring(ctx); err != nil {
 		return nil, err
+	}
+	dump.Unlock(r.Keys.StoreKey())
+	if dryRun {
+		return dump, nil
 	}
 	if err := datadir.MergeKeyring(ctx, &r.Node, dump.Keyring(), datadir.RestoredMetadata); err != nil {
 		return nil, fsapi.Errorf(fsapi.KindOf(err),
 			"cannot merge the keyring of the dump with %s: load the dump into an empty data directory, with its own password (%w)",
 			r.Dir.Keyring(), err)
 	}
-	dump.Unlock(r.Keys.StoreKey())
 	return dump, nil
 }
 

@@ -38,6 +38,8 @@ type RestoreRequest struct {
 	AcceptLoss bool
 	// ServerGone means that the user vouches that the old server is off. See drives.Probe.Quick.
 	ServerGone bool
+	// WithMoved also restores the volumes that have left group 0 since. The moved ones stay, under other names.
+	WithMoved bool
 	// Ask prompts for the password if one is needed and none is configured; nil: there is no terminal.
 	Ask     func() ([]byte, error)
 	Vet     Vet
@@ -69,7 +71,7 @@ func MetaRestore(ctx context.Context, open Opener, cfg config.Config, req Restor
 	if req.Undo && !req.At.IsZero() {
 		return out, fsapi.Errorf(fsapi.Invalid, "--undo goes back to the state before the last restore: leave out --at")
 	}
-	r.chosen, r.serverGone = true, req.ServerGone
+	r.chosen, r.serverGone, r.withMoved = true, req.ServerGone, req.WithMoved
 	if req.DryRun {
 		r.beginDryRun()
 	}
@@ -119,6 +121,11 @@ func (r *rebuild) prepareChosen(ctx context.Context, req RestoreRequest) error {
 			return err
 		}
 		return r.openSources(ctx, req)
+	}
+	if r.Config.Engine.Shared() && !req.DryRun {
+		if err := r.RefuseOwnStore(); err != nil {
+			return err
+		}
 	}
 	if err := r.prepare(ctx, func() error { return r.openSources(ctx, req) }); err != nil || !r.vacant {
 		return err
@@ -170,7 +177,10 @@ func (r *rebuild) compareWithPresent(ctx context.Context, s *staged) error {
 		}
 	}
 	if r.present == nil {
-		if err == nil && s.end.Whole() && r.origin.url == "" { // no later state is known
+		if err := s.noteMissing(ctx, r.visible); err != nil {
+			return err
+		}
+		if isNewest := err == nil && s.end.Whole() && r.origin.url == "" && len(s.Missing) == 0; isNewest {
 			return nil
 		}
 		return r.abandon(ctx, s, r.visible.drives())

@@ -56,8 +56,8 @@ func volumePlaces(ctx context.Context, m *meta.Store) (map[fsapi.VolumeID]volume
 }
 
 // keepRoutes makes each restored volume that has moved since lead to its present place: the old one has deleted its
-// content. Call it before keepMovedVolumes, for which it frees the names.
-func (r *rebuild) keepRoutes(ctx context.Context, s *staged, undo bool) error {
+// content. Call it before keepMovedVolumes, for which it frees the names. withMoved is as in RestoreRequest.
+func (r *rebuild) keepRoutes(ctx context.Context, s *staged, withMoved bool) error {
 	present, err := volumePlaces(ctx, r.present.meta)
 	if err != nil {
 		return err
@@ -74,8 +74,12 @@ func (r *rebuild) keepRoutes(ctx context.Context, s *staged, undo bool) error {
 		}
 		switch moved := exists && (now.ID != id || now.Group != was.Group || now.There != was.There); {
 		case !moved:
-		case undo && was.Group == 0: // these are the files that the undo is to bring back, and the hold has kept their content
-			s.Warnings = append(s.Warnings, "volume "+was.Name+" has moved since the restore: the moved one stays, under another name")
+		case now.ID == id && now.Group == 0: // a move would have renumbered it, so a restore has brought it back
+		case withMoved && was.Group == 0:
+			s.Warnings = append(s.Warnings, "volume "+was.Name+" has moved since: the moved one stays, under another name")
+			if err := dropMove(ctx, s.meta, id); err != nil {
+				return err
+			}
 		default:
 			if err := r.reroute(ctx, s, was, now); err != nil {
 				return fsapi.Wrap(fsapi.KindOf(err), err, "keep the place of volume "+was.Name)
@@ -95,6 +99,26 @@ func (r *rebuild) presentPlace(ctx context.Context, present map[fsapi.VolumeID]v
 		}
 		id = next
 	}
+}
+
+// dropMove forgets a move that was under way in m, and thaws its source. If it went on, it would overwrite the moved volume.
+func dropMove(ctx context.Context, m *meta.Store, id fsapi.VolumeID) error {
+	move := fmt.Sprint(movingPrefix, id)
+	if moving, err := hasSetting(ctx, m, move); err != nil || !moving {
+		return err
+	}
+	if err := m.DeleteSetting(ctx, fmt.Sprint(handedOverPrefix, id)); err != nil {
+		return err
+	}
+	return m.DeleteSetting(ctx, move)
+}
+
+// leadsElsewhere reports whether m uses the number of a volume for the place that it has moved to.
+func leadsElsewhere(ctx context.Context, m *meta.Store, id fsapi.VolumeID) (bool, error) {
+	if routed, err := hasSetting(ctx, m, fmt.Sprint(routePrefix, id)); err != nil || routed {
+		return routed, err
+	}
+	return hasSetting(ctx, m, fmt.Sprint(volumes.RenumberedSetting, id))
 }
 
 // reclaimBatch is how many records one transaction deletes.
@@ -125,6 +149,9 @@ func (r *rebuild) reroute(ctx context.Context, s *staged, was, now volumePlace) 
 		if err := s.meta.PutSetting(ctx, fmt.Sprint(volumes.RenumberedSetting, was.ID), fmt.Append(nil, now.ID)); err != nil {
 			return err
 		}
+	}
+	if was.Group == 0 && s.rollback {
+		s.Warnings = append(s.Warnings, "for the earlier files of volume "+was.Name+", which has moved since, add --with-moved")
 	}
 	if now.Group == 0 { // keepMovedVolumes copies it
 		return nil
@@ -211,8 +238,12 @@ func (r *rebuild) keepMovedVolumes(ctx context.Context, s *staged) error {
 		if err != nil {
 			return err
 		}
+		broughtBack, err := leadsElsewhere(ctx, s.meta, v.ID) // by RestoreRequest.WithMoved
+		if err != nil {
+			return err
+		}
 		wasHere := !wasArriving && slices.ContainsFunc(restored, func(o meta.Volume) bool { return o.ID == v.ID })
-		wasMoved := fence != 0
+		wasMoved := fence != 0 && !broughtBack
 		if !wasMoved || v.Deleting || isArriving || wasHere { // the source of a move still has one that is arriving
 			continue
 		}

@@ -91,6 +91,7 @@ type rebuild struct {
 	searched bool     // drives were found by a search, and not named by the user or the configuration
 
 	serverGone bool // see RestoreRequest.ServerGone
+	withMoved  bool // see RestoreRequest.WithMoved
 
 	keyCopy  []byte          // the wrapped keyring that Keys was parsed from; nil if Keys is the data directory's
 	verified int             // how many drives verifyMetadata has read without meeting damage
@@ -341,12 +342,8 @@ func (s *probeResult) placed(rec meta.DriveRecord, storeKey []byte) meta.DriveRe
 
 // prepare locks the data directory, opens the sources, and then the keyring, which may exist only in them.
 func (r *rebuild) prepare(ctx context.Context, open func() error) error {
-	if !r.vacant {
-		lock, err := r.Dir.Take(r.FS)
-		if err != nil {
-			return err
-		}
-		r.OnClose(lock.Close)
+	if err := r.lockDir(); err != nil {
+		return err
 	}
 	r.finder = newFinder(r.FS)
 	r.finder.unowned, r.finder.machine = true, r.Machine
@@ -358,6 +355,18 @@ func (r *rebuild) prepare(ctx context.Context, open func() error) error {
 		return err
 	}
 	return r.reportAbsent(ctx)
+}
+
+// lockDir creates and locks the data directory, unless a dry run has found it vacant.
+func (r *rebuild) lockDir() error {
+	if r.vacant {
+		return nil
+	}
+	lock, err := r.Dir.Take(r.FS)
+	if err == nil {
+		r.OnClose(lock.Close)
+	}
+	return err
 }
 
 // findOrSearch is findDrives. If that finds none, it searches the mounted file systems for the store whose keyring is in

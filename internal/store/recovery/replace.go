@@ -55,6 +55,7 @@ type staged struct {
 	rollback   bool        // the operator gives up later changes on purpose
 	carried    bool        // it has the present locations of all data
 	keptAccess bool        // its access settings include all changes of the history that it replaces
+	uncompared bool        // later metadata may exist, but could not be read
 	undo       *undoRecord // nil: no other history is known, so there is nothing to undo
 	pending    pendingRecord
 	// ownSegments are those that it had before carry; nil if nothing was carried over.
@@ -157,7 +158,8 @@ func (r *rebuild) reportGap(ctx context.Context, s *staged) error {
 
 // seal writes into the staged metadata all that must be there from the moment of the commit.
 func (r *rebuild) seal(ctx context.Context, s *staged, p procedure) error {
-	if err := s.meta.RecordRewind(ctx, meta.Rewind{Rollback: s.rollback, Hold: s.undo != nil || s.gap != nil || s.rollback}); err != nil {
+	otherHistory := s.undo != nil || s.gap != nil || s.rollback || s.uncompared || len(s.Missing) > 0 && !p.automatic
+	if err := s.meta.RecordRewind(ctx, meta.Rewind{Rollback: s.rollback, Hold: otherHistory}); err != nil {
 		return err
 	}
 	if p.automatic {
@@ -221,6 +223,7 @@ func (r *rebuild) loadLog(ctx context.Context, s *staged, from []drive.Drive, re
 
 // noteMissing sets s.Missing to the drives that f has not found.
 func (s *staged) noteMissing(ctx context.Context, f *finder) error {
+	s.Missing = nil
 	recs, err := s.meta.Drives(ctx)
 	for _, rec := range f.missing(recs) {
 		s.Missing = append(s.Missing, rec.Name)

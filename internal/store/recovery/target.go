@@ -259,5 +259,8 @@ func (r *rebuild) refuseMeta() error {
 
 // putKeyring writes a wrapped keyring to a data directory that has none, or is only a cache.
 func (r *rebuild) putKeyring(data []byte) error {
+	if r.Config.Engine.Shared() {
+		return r.CacheRestoredKeyring(data)
+	}
 	return fsapi.Wrap(fsapi.IO, osfs.ReplaceFile(r.FS, r.Dir.Keyring(), data, 0o600), "write "+r.Dir.Keyring())
 }

@@ -171,7 +171,7 @@ func (r *tikvRig) load(cfg config.Config, dump []byte) error {
 	l, err := newRebuild(datadir.Machine{}, cfg, nil, func(api.FsckEvent) error { return nil })
 	r.must(err)
 	l.Cluster = r.cluster
-	_, err = l.load(r.t.Context(), bytes.NewReader(dump))
+	_, err = l.load(r.t.Context(), bytes.NewReader(dump), LoadRequest{})
 	return err
 }
 

@@ -456,8 +456,15 @@ func (u *undo) refuseOtherKeys(ctx context.Context, s *staged) error {
 
 // rescue copies a present file into the staged lost+found. The copy shares its content.
 func (u *undo) rescue(ctx context.Context, copies *lateFiles, v meta.Volume, f *meta.RemainingFile) error {
+	moved, err := leadsElsewhere(ctx, copies.meta, v.ID)
+	if err != nil {
+		return err
+	}
+	if moved {
+		return fsapi.Errorf(fsapi.Conflict, "volume %s had moved away", v.Name)
+	}
 	c := meta.Carry{From: u.present.view, To: copies.meta}
-	err := c.Volume(ctx, v)
+	err = c.Volume(ctx, v)
 	if errors.Is(err, fsapi.Exist) {
 		v.Name = recoveredName(v.ID)
 		err = c.Volume(ctx, v)

@@ -91,7 +91,7 @@ func TestGoingBackKeepsRevocations(t *testing.T) {
 			var err error
 			switch how {
 			case "load":
-				_, err = MetaLoad(ctx, r.cfg, &dump, nil, false)
+				_, err = MetaLoad(ctx, r.cfg, &dump, LoadRequest{})
 			case "backup":
 				_, err = MetaRestore(ctx, openExisting, r.cfg, RestoreRequest{From: []string{backup}}, ignoreEvents)
 			default:
