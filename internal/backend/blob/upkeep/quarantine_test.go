@@ -487,6 +487,95 @@ func TestReleaseSparesWhatItDiscovers(t *testing.T) {
 	r.wantLostAndFound(data)
 }
 
+// The same holds for segments that do not open.
+func TestReleaseSparesUnreadableDiscoveries(t *testing.T) {
+	for name, spoil := range map[string]func(r *rig){
+		"foreign": func(r *rig) { r.keyed() },
+		"damaged": func(r *rig) { r.rot(false); r.open() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, 1)
+			r.unrecorded(random(1, 60_000))
+			spoil(r)
+			for _, want := range []int{1, 0} {
+				if rep := r.sweepWith(upkeep.GCOptions{Quarantine: upkeep.ReleaseForeign}); r.blobs() != want {
+					t.Fatalf("%d blobs are left, want %d: %+v", r.blobs(), want, rep)
+				}
+			}
+		})
+	}
+}
+
+func (r *rig) sweepWith(o upkeep.GCOptions) upkeep.OrphanReport {
+	r.t.Helper()
+	rep, err := r.up.SweepOrphans(r.t.Context(), o)
+	r.must(err)
+	return rep
+}
+
+// What has died here may be live in the history from which a drive is taken over.
+func TestTakeOverRevivesDeadSegments(t *testing.T) {
+	r, data := newRig(t, 1), random(1, 60_000)
+	r.must(r.meta.PutTombstone(t.Context(), r.unrecorded(data).ID))
+	r.must(r.meta.RecordTakeOver(t.Context(), 1))
+	r.open()
+	r.sweep()
+	r.wantLostAndFound(data)
+}
+
+// Deleting a damaged replica must not condemn the intact one on a drive that is away.
+func TestDamagedOrphanWaitsForEveryDrive(t *testing.T) {
+	r, data := newRig(t, 2), random(1, 60_000)
+	name := blob.SegmentName(r.unrecorded(data).ID)
+	intact := bytes.Clone(r.drives[1].Bytes(name))
+	r.rot(true)
+	r.drives[1].Put(name, intact)
+	plug := r.unplug(r.drives[1])
+	r.clock.Advance(2 * time.Hour)
+	r.open()
+	if rep := r.sweepWith(upkeep.GCOptions{DeleteUnreadable: true}); r.blobs() != 2 {
+		t.Errorf("%d blobs are left: %+v", r.blobs(), rep)
+	}
+	plug()
+	r.gc(upkeep.GCOptions{Quarantine: upkeep.RestoreQuarantine})
+	r.wantLostAndFound(data)
+}
+
+// wantUnreadableToWait checks that the only orphan is too young for DeleteUnreadable, and old enough an hour later.
+func (r *rig) wantUnreadableToWait() {
+	r.t.Helper()
+	if rep := r.sweepWith(upkeep.GCOptions{DeleteUnreadable: true}); rep.Deleted != 0 || rep.Waiting != 1 {
+		r.t.Fatalf("young: %+v", rep)
+	}
+	r.clock.Advance(time.Hour)
+	if rep := r.sweepWith(upkeep.GCOptions{DeleteUnreadable: true}); rep.Unreadable != 1 {
+		r.t.Errorf("old: %+v", rep)
+	}
+}
+
+// The clock of a segment's writer may be slow. What has only just reached its drive may still be being written.
+func TestYoungOrphanOfASlowClock(t *testing.T) {
+	r := newRig(t, 1)
+	name := blob.SegmentName(r.unrecorded(random(1, 60_000)).ID)
+	r.rot(true)
+	r.clock.Advance(2 * time.Hour)
+	r.open()
+	r.drives[0].Put(name, r.drives[0].Bytes(name))
+	r.wantUnreadableToWait()
+}
+
+// The clock of a drive may be slow too. Then only the segment's id shows that it is young.
+func TestYoungOrphanOnASlowDrive(t *testing.T) {
+	r := newRig(t, 1)
+	past := r.clock.Now()
+	r.drives[0].Now = func() time.Time { return past }
+	r.clock.Advance(2 * time.Hour)
+	r.unrecorded(random(1, 60_000))
+	r.rot(true)
+	r.open()
+	r.wantUnreadableToWait()
+}
+
 func TestOutageDoesNotMakeShardsForeign(t *testing.T) {
 	r := copiesRig(t, "warm:2+1", map[string]int{"warm": 3})
 	r.unrecorded(random(1, 60_000))
