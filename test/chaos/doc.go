@@ -32,5 +32,7 @@
 // Content that was acknowledged, and that nobody deleted, must still be at its path, in lost+found, in the quarantine or one
 // undo away (recoverable.go). The exception is content that was only in the metadata (inline, or in the journal), if that
 // metadata was destroyed before its backup or lies more than one restore back. An undo must also bring back the files that
-// were deleted after the restore.
+// were deleted after the restore, and copy those that were written since to lost+found. A rollback may be refused only if its
+// mark has expired or precedes another mistake, or if a drive is left out. At the end the store must use all drives again,
+// and store a new file without any error.
 package chaos

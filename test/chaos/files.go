@@ -4,10 +4,8 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"path"
-	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -99,32 +97,30 @@ func (s *sim) deleteNamed(name string) error {
 	return s.unexcused(s.store.Local.Unlink(s.ctx, fsapi.Root, fsapi.RootIno, name))
 }
 
-// checkFile checks that a named file is at its path, with its content.
-func (s *sim) checkFile(name string) error {
+// checkContent checks the file at a path. While a rewind has left a drive out, it may be unreadable, but not missing or wrong.
+func (s *sim) checkContent(name string, want []byte) error {
 	ino, err := s.lookup(name)
 	if err != nil {
 		return fmt.Errorf("file %s: %w", name, err)
 	}
 	got, err := workload.ReadAll(s.ctx, s.store.Local, ino)
+	if err != nil && s.operator.rewound && s.lacksDrive() && s.excused(err) {
+		s.logf("tolerated without a drive: file %s: %v", name, err)
+		return nil
+	}
 	if err != nil {
 		return fmt.Errorf("file %s: %w", name, err)
 	}
-	if !bytes.Equal(got, s.files[name]) {
-		return fmt.Errorf("file %s has wrong content: %d bytes, and %d were written", name, len(got), len(s.files[name]))
+	if !bytes.Equal(got, want) {
+		return fmt.Errorf("file %s has wrong content: %d bytes, and %d were written", name, len(got), len(want))
 	}
 	return nil
 }
 
 // checkFiles checks the named files that the operator has not displaced.
 func (s *sim) checkFiles() error {
-	if s.operator.rewound && s.lacksDrive() {
-		return nil
-	}
-	for _, name := range slices.Sorted(maps.Keys(s.files)) {
-		if s.operator.displaced[name] {
-			continue
-		}
-		if err := s.checkFile(name); err != nil {
+	for _, name := range s.placedFiles() {
+		if err := s.checkContent(name, s.files[name]); err != nil {
 			return err
 		}
 	}

@@ -47,6 +47,7 @@ func (s *sim) launch() store.Options {
 	o.TuneBlob = func(b *blob.Options) {
 		s.options.TuneBlob(b)
 		p.meta.Store(b.Index.(*meta.Store)) // before the first deletion, also in tools
+		p.awaitsCommit.Store(false)         // a restore opens the store only after its commit
 	}
 	return o
 }

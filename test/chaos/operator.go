@@ -3,7 +3,9 @@ package chaos
 import (
 	"fmt"
 	"maps"
+	"path"
 	"slices"
+	"strings"
 	"testing/synctest"
 	"time"
 
@@ -15,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/store"
 	"github.com/strakefs/strake/internal/store/recovery"
 	"github.com/strakefs/strake/test/teststore"
+	"github.com/strakefs/strake/test/workload"
 )
 
 // operatorState is what the operator's mistakes have done to the store.
@@ -28,6 +31,8 @@ type operatorState struct {
 	displaced map[string]bool
 	// inMetadata has the named files whose content was partly inline or in the journal when they were last at their paths.
 	inMetadata map[string]bool
+	// beforeRewind has the named files that were written before the last rewind. An undo must rescue the others.
+	beforeRewind map[string][]byte
 	// undoRestores has the files that an undo must put back at their paths; nil: it may be refused.
 	undoRestores map[string][]byte
 	// awayObjects were taken out of the metadata's bucket. An undo may be refused until they return.
@@ -36,11 +41,25 @@ type operatorState struct {
 
 // mark is a moment to which the operator may go back.
 type mark struct {
-	time    time.Time
-	image   *osfstest.Mem      // of the system disk, taken while the server ran
-	bucket  map[string]objects // of the metadata, likewise; nil: there is none
-	files   []string           // at their paths
-	rewinds int                // before it
+	time      time.Time
+	image     *osfstest.Mem      // of the system disk, taken while the server ran
+	bucket    map[string]objects // of the metadata, likewise; nil: there is none
+	files     []string           // at their paths
+	rewinds   int                // before it
+	oldestKey fsapi.KeyVersion
+}
+
+// oldestKey returns the volume's oldest data key; 0 if it has none.
+func (s *sim) oldestKey() fsapi.KeyVersion {
+	if keys := s.store.Keys.Versions(s.store.Volume); len(keys) > 0 {
+		return keys[0].Number
+	}
+	return 0
+}
+
+// hasExpired reports whether the drives may have dropped the metadata of a mark: for its age, or with a pruned key.
+func (s *sim) hasExpired(m mark) bool {
+	return time.Since(m.time) >= s.options.Config.Backup.Keep || s.oldestKey() != m.oldestKey
 }
 
 // placedFiles returns the named files that are at their paths.
@@ -61,7 +80,7 @@ func (s *sim) mark() (err error) {
 	}
 	time.Sleep(time.Second)
 	synctest.Wait()
-	m := mark{time: time.Now(), image: cloneDisk(s.disks.system), files: s.placedFiles(), rewinds: s.operator.rewinds}
+	m := mark{time: time.Now(), image: cloneDisk(s.disks.system), files: s.placedFiles(), rewinds: s.operator.rewinds, oldestKey: s.oldestKey()}
 	if s.metaBucket != nil {
 		if m.bucket, err = s.metaBucket.image(s.ctx); err != nil {
 			return err
@@ -121,6 +140,7 @@ func (s *sim) giveUpUndo() {
 func (s *sim) endRewind(required []string) error {
 	s.operator.rewinds++
 	s.operator.restarts = 0
+	s.operator.beforeRewind = maps.Clone(s.files)
 	time.Sleep(time.Second) // an undo tells later files by their ctime
 	if err := s.start(); err != nil {
 		return err
@@ -246,12 +266,20 @@ func (s *sim) rollBack() error {
 	if err := s.beginRewind(); err != nil {
 		return err
 	}
-	if refusal, err := s.metaRestore(recovery.RestoreRequest{At: m.time}); refusal != nil || err != nil {
+	maybeAbandoned := m.rewinds != s.operator.rewinds
+	mayRefuse := maybeAbandoned || s.lacksDrive() || s.hasExpired(m)
+	refusal, err := s.metaRestore(recovery.RestoreRequest{At: m.time})
+	switch {
+	case err != nil:
 		return err
+	case refusal != nil && !mayRefuse:
+		return fmt.Errorf("the rollback was refused: %w", refusal)
+	case refusal != nil:
+		return nil
 	}
 	s.giveUpUndo()
 	s.operator.undoRestores = s.placedContent()
-	if maybeAbandoned := m.rewinds != s.operator.rewinds; maybeAbandoned {
+	if maybeAbandoned {
 		return s.endRewind(nil)
 	}
 	return s.endRewind(m.files)
@@ -273,12 +301,48 @@ func (s *sim) undo() error {
 		return nil
 	}
 	s.operator.undoRestores = s.placedContent()
+	written := slices.DeleteFunc(s.placedFiles(), func(name string) bool { return s.operator.beforeRewind[name] != nil })
 	// The undo also brings back the files that were deleted since the restore. Later restores need not keep those.
 	undeleted := maps.Clone(s.files)
 	maps.Copy(s.files, required)
 	err = s.endRewind(slices.Collect(maps.Keys(required)))
 	s.files = undeleted
-	return err
+	if err != nil {
+		return err
+	}
+	return s.checkRescued(written)
+}
+
+// checkRescued checks that the last undo has copied those of the named files to lost+found that it has displaced.
+func (s *sim) checkRescued(names []string) error {
+	for _, name := range names {
+		if !s.operator.displaced[name] {
+			continue
+		}
+		dir, err := s.lastRescueDir()
+		if err == nil {
+			err = s.checkContent(path.Join(dir, name), s.files[name])
+		}
+		if err != nil {
+			return fmt.Errorf("the undo has not rescued %s: %w", name, err)
+		}
+	}
+	return nil
+}
+
+func (s *sim) lastRescueDir() (string, error) {
+	ino, err := s.lookup("lost+found")
+	if err != nil {
+		return "", err
+	}
+	entries, err := workload.List(s.ctx, s.store.Local, ino)
+	last := "before-undo-" // a timestamp follows
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name, "before-undo-") {
+			last = max(last, e.Name)
+		}
+	}
+	return path.Join("lost+found", last), err
 }
 
 // returnDrives connects the drives that a recovery has left out.
@@ -303,10 +367,12 @@ func (s *sim) takeOver(d *simDrive) (err error) {
 	if d.fault() != healthy {
 		return nil
 	}
-	if s.store.Drives.Recorded(d.id) {
-		err = s.store.DriveManager.Change(s.ctx, d.id, api.DriveSet{TakeOver: true})
-	} else { // it was added after the metadata that the store has now
+	recorded := s.store.Drives.Recorded(d.id)
+	if !recorded { // it was added after the metadata that the store has now
 		_, err = s.store.DriveManager.Add(s.ctx, api.DriveAdd{Name: d.name, Path: d.where, Tier: d.tier(), TakeOver: true})
+	}
+	if err == nil && (recorded || s.store.Drives.Guard.Preserved(d.id)) { // adding a drive does not give up its other history
+		err = s.store.DriveManager.Change(s.ctx, d.id, api.DriveSet{TakeOver: true})
 	}
 	if err := s.unexcused(err); err != nil {
 		return err

@@ -37,6 +37,8 @@ type process struct {
 	uploads  *provider.Memory
 	// gaveVerdict says that a tool has reported the end of its check.
 	gaveVerdict atomic.Bool
+	// awaitsCommit says that calls do not count until a restore has committed.
+	awaitsCommit atomic.Bool
 	// noStrays says that no request arrives after the process has given it up.
 	noStrays bool
 
@@ -83,7 +85,7 @@ func (p *process) beginCall(counts bool) {
 	}
 	p.triggerMu.Lock()
 	defer p.triggerMu.Unlock()
-	if !counts {
+	if !counts || p.awaitsCommit.Load() {
 		return
 	}
 	if p.countdown--; p.countdown == 0 {

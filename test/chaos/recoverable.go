@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -14,18 +15,18 @@ import (
 )
 
 // checkRecoverable checks the invariant for an operator's mistakes: the content of each named file that was acknowledged
-// and not deleted can still be had. It tries the remedies in turn, until it has seen every byte.
+// and not deleted can still be had. It tries the remedies in turn, until it has seen every byte. The store must then
+// work again, on all its drives.
 func (s *sim) checkRecoverable() error {
 	search := newContentSearch(s.files)
 	for _, remedy := range []struct {
 		name  string
 		apply func() error
 	}{
-		{"returning all drives", s.returnDrives},
-		{"taking all drives over", s.takeOverAll},
+		{"taking all drives over", s.regainDrives},
 		{"restoring the quarantine", s.restoreQuarantine},
 		{"returning all objects", s.returnObjects},
-		{"an undo", s.undo},
+		{"an undo", func() error { return inOrder(s.undo, s.regainDrives) }},
 		{"restoring the quarantine again", s.restoreQuarantine},
 	} {
 		if err := inOrder(remedy.apply, s.checkFiles, s.checkMeta); err != nil {
@@ -43,10 +44,45 @@ func (s *sim) checkRecoverable() error {
 		}
 		s.logf("after %s, missing are %v", remedy.name, search.missing())
 		if len(search.missing()) == 0 {
-			return nil
+			return s.checkWritable()
 		}
 	}
 	return fmt.Errorf("acknowledged content is lost: %s", strings.Join(search.missing(), ", "))
+}
+
+// regainDrives returns all drives and takes them over, after which nothing excuses an unreadable file.
+func (s *sim) regainDrives() error {
+	if err := inOrder(s.returnDrives, s.takeOverAll); err != nil {
+		return err
+	}
+	if s.lacksDrive() {
+		return errors.New("the store still lacks a drive")
+	}
+	return nil
+}
+
+// checkWritable writes, syncs and reads a new file, and flushes the metadata to its copies. No error is excused.
+func (s *sim) checkWritable() error {
+	const name, size = "after-recovery", 600_000 // too large for the journal
+	f, data, err := s.createFile(name, size)
+	if err != nil {
+		return fmt.Errorf("write after the recovery: %w", err)
+	}
+	err = f.Sync(s.ctx, false)
+	if err := errors.Join(err, f.Close()); err != nil {
+		return fmt.Errorf("sync after the recovery: %w", err)
+	}
+	s.files[name] = data
+	if err := s.store.Backups.Flush(s.ctx); err != nil {
+		return fmt.Errorf("flush after the recovery: %w", err)
+	}
+	if err := inOrder(s.stop, s.start); err != nil { // so that no cache answers
+		return err
+	}
+	if s.lacksDrive() {
+		return errors.New("the recovered store lacks a drive after a restart")
+	}
+	return s.checkFiles()
 }
 
 func (s *sim) takeOverAll() error {

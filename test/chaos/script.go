@@ -18,6 +18,7 @@ type step struct {
 // args are the arguments of a step. Two apply to many operations: seed decides whatever the others leave open, and
 // kill=N kills the server at its Nth disk or bucket call within the step, or else after the step. In a recovery
 // it kills the tool, which the operator then repeats. After a rollback or undo with then=start, the server starts first.
+// With after=commit, their calls count from the commit, and the step fails unless the kill comes before the verdict.
 type args map[string]string
 
 // number returns a numeric argument; 0 if it is absent. parseScript has checked its syntax.
@@ -90,7 +91,7 @@ func parseArgs(words []string) (args, error) {
 			if _, err := strconv.ParseUint(value, 10, 31); err != nil {
 				return nil, fmt.Errorf("argument %s: %w", key, err)
 			}
-		case "engine", "cipher", "copies", "file", "drive", "kind", "state", "name", "then":
+		case "engine", "cipher", "copies", "file", "drive", "kind", "state", "name", "then", "after":
 		default:
 			return nil, fmt.Errorf("unknown argument %q", word)
 		}

@@ -32,10 +32,16 @@ func (s *sim) tryTool(run tool) (finished bool, err error) {
 	if calls == 0 {
 		return true, run(o)
 	}
+	afterCommit := s.args["after"] == "commit"
+	s.proc.awaitsCommit.Store(afterCommit)
 	kill := s.armKill(calls)
 	err = run(o)
 	survived := !s.proc.dead.Load()
+	s.proc.awaitsCommit.Store(false)
 	kill()
+	if afterCommit && (survived || s.proc.gaveVerdict.Load()) {
+		return true, errors.Join(errors.New("the kill did not fall between the tool's commit and its verdict"), err)
+	}
 	if survived {
 		return true, err
 	}
@@ -98,6 +104,9 @@ func (s *sim) restoreOrStart(restore tool) error {
 	}
 	if err != nil {
 		return err
+	}
+	if s.args["after"] == "commit" {
+		return errors.New("the start shows the state from before a committed restore")
 	}
 	if err := inOrder(s.checkFiles, s.stop); err != nil {
 		return fmt.Errorf("after a restore that did not commit: %w", err)
