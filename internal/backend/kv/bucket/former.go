@@ -3,6 +3,7 @@ package bucket
 import (
 	"bytes"
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/strakefs/strake/internal/backend/kv"
@@ -84,11 +85,7 @@ func (m *manifest) keptEpoch() (epoch uint64) {
 // buildFormer is buildGeneration for Options.Former. It returns fsapi.NotExist unless the bucket keeps that history.
 func (f *Follower) buildFormer(ctx context.Context) (*generation, *replayer, error) {
 	c, former := f.s.remote, f.s.opts.Former
-	h, _, err := c.loadHead(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
-	present, _, err := c.loadManifest(ctx, h)
+	present, err := c.loadNewestManifest(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -103,6 +100,20 @@ func (f *Follower) buildFormer(ctx context.Context) (*generation, *replayer, err
 	}
 	ref, _ := parseRef(former.Manifest) // zero without a checkpoint
 	return f.buildAt(ctx, head{manifest: ref, replayFrom: former.From})
+}
+
+// loadNewestManifest retries, because a running writer may collect a manifest just after its head was read.
+func (c *bucketClient) loadNewestManifest(ctx context.Context) (m manifest, err error) {
+	for range maxBuildAttempts {
+		var h head
+		if h, _, err = c.loadHead(ctx); err != nil {
+			return m, err
+		}
+		if m, _, err = c.loadManifest(ctx, h); !errors.Is(err, fsapi.Corrupt) {
+			break
+		}
+	}
+	return m, err
 }
 
 // withoutAbortedAttempts leaves out each epoch that repeats earlier batch numbers. Up to 0.24.0, an interrupted attempt to go on

@@ -2,14 +2,30 @@ package bucket
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"maps"
+	"strings"
+	"sync"
 	"testing"
 
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/backend/object/twin"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
+
+// beforeManifest calls a function before each read of a manifest.
+type beforeManifest struct {
+	object.Store
+	call func()
+}
+
+func (s beforeManifest) Get(ctx context.Context, key string, off int64, p []byte) (int, object.Object, error) {
+	if strings.Contains(key, prefixManifest) {
+		s.call()
+	}
+	return s.Store.Get(ctx, key, off, p)
+}
 
 func TestReplacedHistoryStays(t *testing.T) {
 	im, _ := killed(t)
@@ -48,6 +64,12 @@ func TestReplacedHistoryStays(t *testing.T) {
 	}
 	wantKeys(t, e, 6)
 	wantKeys(t, follower(t, options(s, false, &former)), 5)
+	overtaken := beforeManifest{s, sync.OnceFunc(func() {
+		manifest := e.s.chain.current.manifestKey()
+		must(t, e.Checkpoint(ctx))
+		must(t, s.Delete(ctx, manifest, twin.Key(manifest)))
+	})}
+	wantKeys(t, follower(t, options(overtaken, false, &former)), 5)
 
 	must(t, e.ReleaseFormer(ctx))
 	if _, err := Follow(ctx, options(s, false, &former)); !errors.Is(err, fsapi.NotExist) {
