@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"encoding/hex"
 	"fmt"
 	"path/filepath"
 	"strings"
@@ -19,32 +20,27 @@ import (
 // newerKeyringPrefix begins the name of a cached keyring whose keys the shared one may still lack.
 const newerKeyringPrefix = "keyring.newer-"
 
-// cachedStoreFile has the SHA-256 of the URL of the store whose keyring is cached. Generations compare only within one store.
+// olderKeyringPrefix, followed by a store's id, begins the name of a cached keyring that one of a higher generation has replaced.
+// Generations compare only within one store, so it stays until the new one is unlocked.
+const olderKeyringPrefix = "keyring.older-"
+
+// cachedStoreFile has the id of the store whose keyring was last unlocked in the cache.
 const cachedStoreFile = "keyring.store"
 
-func (n *Node) cachedStoreText() []byte {
-	return fmt.Appendf(nil, "%x\n", sha256.Sum256([]byte(n.Config.Engine.URL)))
-}
-
-func (n *Node) cachesThisStore() bool {
-	text, _ := osfs.ReadFile(n.FS, filepath.Join(n.Dir.Path, cachedStoreFile))
-	return bytes.Equal(text, n.cachedStoreText())
-}
-
-func (n *Node) noteCachedStore() {
-	if !n.cachesThisStore() {
-		_ = osfs.ReplaceFile(n.FS, filepath.Join(n.Dir.Path, cachedStoreFile), n.cachedStoreText(), 0o600) // without it, more is kept
+// cachedStore returns the id in cachedStoreFile; "" if that is missing or damaged.
+func (n *Node) cachedStore() string {
+	id, _ := osfs.ReadFile(n.FS, filepath.Join(n.Dir.Path, cachedStoreFile))
+	if _, err := hex.DecodeString(string(id)); err != nil {
+		return ""
 	}
+	return string(id)
 }
 
-// cacheKeyring replaces the cached keyring by the shared one. It drops a predecessor, which a revoked password may open.
+// cacheKeyring replaces the cached keyring by the shared one.
 func (n *Node) cacheKeyring(shared []byte) error {
 	generation, err := keyring.Generation(shared)
 	if err != nil {
 		return err
-	}
-	if !n.cachesThisStore() {
-		generation = 0
 	}
 	return n.replaceCache(shared, generation)
 }
@@ -53,22 +49,61 @@ func (n *Node) cacheKeyring(shared []byte) error {
 // that only the cache had when it is next opened for writing. The caller holds the lock of the data directory.
 func (n *Node) CacheRestoredKeyring(data []byte) error { return n.replaceCache(data, 0) }
 
-// replaceCache overwrites the cached keyring. One of generation keepFrom or later waits in a file for salvageNewerKeyrings,
-// since this process may never become the writer.
-func (n *Node) replaceCache(data []byte, keepFrom uint64) error {
+// replaceCache overwrites the cached keyring. One of generation newerFrom or later waits in a file for salvageNewerKeyrings,
+// since this process may never become the writer. An earlier one waits for settleCache.
+func (n *Node) replaceCache(data []byte, newerFrom uint64) error {
 	cached, _ := osfs.ReadFile(n.FS, n.Dir.Keyring()) // an unreadable cache counts as damaged
 	if bytes.Equal(cached, data) {
 		return nil // the disk may be full
 	}
-	if generation, damaged := keyring.Generation(cached); damaged == nil && generation >= keepFrom {
-		sum := sha256.Sum256(cached)
-		path := filepath.Join(n.Dir.Path, fmt.Sprintf("%s%x", newerKeyringPrefix, sum[:8]))
-		n.Log.Warn("the cached keyring may have keys that the store's lacks: keeping a copy", "store", n.Config.Engine.URL, "file", path)
+	if generation, damaged := keyring.Generation(cached); damaged == nil {
+		path := n.keptKeyringPath(olderKeyringPrefix+n.cachedStore()+"-", cached)
+		if generation >= newerFrom {
+			path = n.keptKeyringPath(newerKeyringPrefix, cached)
+			n.Log.Warn("the cached keyring may have keys that the store's lacks: keeping a copy", "store", n.Config.Engine.URL, "file", path)
+		}
 		if err := osfs.ReplaceFile(n.FS, path, cached, 0o600); err != nil {
 			return fsapi.Wrap(fsapi.IO, err, "write "+path)
 		}
 	}
 	return fsapi.Wrap(fsapi.IO, osfs.ReplaceFile(n.FS, n.Dir.Keyring(), data, 0o600), "write "+n.Dir.Keyring())
+}
+
+func (n *Node) keptKeyringPath(prefix string, data []byte) string {
+	return filepath.Join(n.Dir.Path, fmt.Sprintf("%s%.8x", prefix, sha256.Sum256(data)))
+}
+
+// settleCache deletes the predecessors of the open keyring, which a revoked password may open. It leaves all other keyrings that
+// were replaced to salvageNewerKeyrings.
+func (n *Node) settleCache() error {
+	store := StoreID(n.Keys.StoreKey()).String()
+	names, err := n.FS.ReadDir(n.Dir.Path)
+	if err != nil {
+		return fsapi.Wrap(fsapi.IO, err, "look into data directory "+n.Dir.Path)
+	}
+	for _, name := range names {
+		if !strings.HasPrefix(name, olderKeyringPrefix) {
+			continue
+		}
+		path := filepath.Join(n.Dir.Path, name)
+		data, err := osfs.ReadFile(n.FS, path)
+		if err != nil {
+			return fsapi.Wrap(fsapi.IO, err, "read "+path)
+		}
+		generation, _ := keyring.Generation(data) // a damaged one has no keys to give
+		if sameStore := strings.HasPrefix(name, olderKeyringPrefix+store); sameStore && generation < n.Keys.Generation() {
+			err = n.FS.Remove(path)
+		} else {
+			err = n.FS.Rename(path, n.keptKeyringPath(newerKeyringPrefix, data))
+		}
+		if err != nil {
+			return fsapi.Wrap(fsapi.IO, err, "put away "+path)
+		}
+	}
+	if n.cachedStore() != store {
+		_ = osfs.ReplaceFile(n.FS, filepath.Join(n.Dir.Path, cachedStoreFile), []byte(store), 0o600) // without it, more is kept
+	}
+	return nil
 }
 
 // salvageNewerKeyrings adds the keys that cacheKeyring has set aside to the shared keyring. Only the writer may call it.

@@ -53,7 +53,7 @@ func (n *Node) openKeys(ctx context.Context) error {
 	}
 	n.OnClose(n.Keys.Close)
 	if n.Config.Engine.Shared() {
-		n.noteCachedStore()
+		return n.settleCache()
 	}
 	return nil
 }

@@ -33,6 +33,9 @@ func (r *rebuild) useScratchDir() error {
 	if err := r.FS.MkdirAll(scratch, 0o700); err != nil {
 		return fsapi.Wrap(fsapi.IO, err, "create a directory for the dry run")
 	}
+	if given, _ := r.GivenPassword(); given == nil && osfs.MayExist(r.FS, r.Dir.Password()) {
+		r.Config.Data.PasswordFile = r.Dir.Password()
+	}
 	r.Dir.Path = scratch
 	r.OnClose(func() error { return r.FS.RemoveAll(scratch) })
 	return nil

@@ -67,14 +67,19 @@ func (r *rebuild) load(ctx context.Context, in io.Reader, req LoadRequest) (out 
 			return out, err
 		}
 	}
+	carried := false
 	return r.replace(ctx, procedure{
-		load:    func(ctx context.Context, s *staged) error { return meta.Load(ctx, s.engine, lines) },
-		adjust:  func(ctx context.Context, s *staged) error { return r.adjustLoaded(ctx, s, req) },
+		load: func(ctx context.Context, s *staged) error { return meta.Load(ctx, s.engine, lines) },
+		adjust: func(ctx context.Context, s *staged) error {
+			err := r.adjustLoaded(ctx, s, req)
+			carried = s.carried
+			return err
+		},
 		dryRun:  req.DryRun,
 		consent: consent{retained: true},
 		install: func(ctx context.Context) error {
-			switch tookFromDrives := r.undoable || r.origin.keyring != nil; {
-			case tookFromDrives:
+			switch {
+			case carried, r.origin.keyring != nil: // those locations may need the keys of the later metadata
 				return r.saveKeyring(ctx)
 			case r.keyCopy != nil:
 				return r.putKeyring(r.keyCopy)
@@ -101,7 +106,10 @@ func (r *rebuild) adjustLoaded(ctx context.Context, s *staged, req LoadRequest) 
 		s.Warnings = append(s.Warnings, "the content of the files was not checked: run 'strake fsck' after the load")
 		return nil
 	}
-	return r.surveyContent(ctx, s, r.visible.drives())
+	if err := r.surveyContent(ctx, s, r.visible.drives()); err != nil { // damage must not prevent the load
+		s.Warnings = append(s.Warnings, "the list of files without content is incomplete: "+err.Error())
+	}
+	return ctx.Err()
 }
 
 // compareDump makes a rollback of the load if the drives or the dump's origin have later metadata.
@@ -125,7 +133,11 @@ func (r *rebuild) compareDump(ctx context.Context, s *staged) error {
 	case r.origin.url != "":
 		return r.abandon(ctx, s, nil)
 	case len(s.Missing) > 0: // they may have later metadata
-		return r.abandon(ctx, s, r.visible.drives())
+		err := r.abandon(ctx, s, r.visible.drives())
+		if s.undo != nil { // a dump has no date, and an undo must not lead to the older log of the other drives
+			s.undo.AsOf = r.newestHead(ctx, r.visible.drives()).Stamp.Time().UTC()
+		}
+		return err
 	default:
 		return nil
 	}
