@@ -69,6 +69,15 @@ func (n *Node) replaceCache(data []byte, newerFrom uint64) error {
 	return fsapi.Wrap(fsapi.IO, osfs.ReplaceFile(n.FS, n.Dir.Keyring(), data, 0o600), "write "+n.Dir.Keyring())
 }
 
+// QueueKeys durably keeps a wrapped keyring, whose keys the shared store gets when it is next opened for writing. data may be nil.
+func (n *Node) QueueKeys(data []byte) error {
+	if data == nil {
+		return nil
+	}
+	path := n.keptKeyringPath(newerKeyringPrefix, data)
+	return fsapi.Wrap(fsapi.IO, osfs.ReplaceFile(n.FS, path, data, 0o600), "write "+path)
+}
+
 func (n *Node) keptKeyringPath(prefix string, data []byte) string {
 	return filepath.Join(n.Dir.Path, fmt.Sprintf("%s%.8x", prefix, sha256.Sum256(data)))
 }

@@ -132,6 +132,12 @@ func keepKeyring(n *Node, data []byte) error {
 	return fsapi.Wrap(fsapi.IO, osfs.ReplaceFile(n.FS, path, data, 0o600), "write "+path)
 }
 
+// OpensCopy reports whether the passwords and keys at hand open a wrapped copy of the open keyring. It may prompt for a password.
+func OpensCopy(ctx context.Context, n *Node, data []byte) bool {
+	found, err := openCopy(ctx, n, data, true)
+	return err == nil && found.Close() == nil
+}
+
 // openCopy opens a copy of the open keyring. ask allows a prompt for its password.
 func openCopy(ctx context.Context, n *Node, data []byte, ask bool) (*keyring.Keyring, error) {
 	if keys, err := n.Keys.OpenCopy(ctx, data, n.KeyAgent.current().Master.KEK()); err == nil { // without Argon2id

@@ -64,15 +64,29 @@ func (r *rebuild) carry(ctx context.Context, s *staged, what carrying) error {
 	if err != nil {
 		return err
 	}
+	if err := r.regainKeys(ctx, s); err != nil {
+		return err
+	}
 	if err := c.Numbers(ctx); err != nil {
 		return err
 	}
 	if err := c.Settings(ctx, what.selected, undo); err != nil {
 		return err
 	}
+	if r.regained != nil {
+		if err := s.meta.DeleteSetting(ctx, lockedKeyringSetting); err != nil {
+			return err
+		}
+	}
 	s.keptAccess = !r.present.truncated
 	if err := r.keepSiteRoles(ctx, s); err != nil {
 		return err
+	}
+	if locked := r.lockedOnDrives(ctx); locked != nil {
+		what.locations = false // the content there may be encrypted with its keys
+		if err := s.keepLocked(ctx, locked); err != nil {
+			return err
+		}
 	}
 	if s.carried = what.locations; s.carried {
 		if err := c.Locations(ctx); err != nil {

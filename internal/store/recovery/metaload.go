@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"strings"
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/rollback"
@@ -133,6 +134,8 @@ func (r *rebuild) compareDump(ctx context.Context, s *staged) error {
 	case r.origin.url != "":
 		return r.abandon(ctx, s, nil)
 	case len(s.Missing) > 0: // they may have later metadata
+		s.Warnings = append(s.Warnings, "these drives cannot be read from here, and may have later changes: "+strings.Join(s.Missing, ", ")+
+			". If you revoked anybody's access after the dump, do so again")
 		err := r.abandon(ctx, s, r.visible.drives())
 		if s.undo != nil { // a dump has no date, and an undo must not lead to the older log of the other drives
 			s.undo.AsOf = r.newestHead(ctx, r.visible.drives()).Stamp.Time().UTC()

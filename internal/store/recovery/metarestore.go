@@ -34,7 +34,7 @@ type RestoreRequest struct {
 	DryRun bool
 	// LoseRetained allows a restore that drops files under retention, or weakens their protection.
 	LoseRetained bool
-	// AcceptLoss allows an undo for which some content is no longer kept, or whose journal in a bucket has a further gap.
+	// AcceptLoss allows an undo for which some content or keys are gone, or whose journal in a bucket has a further gap.
 	AcceptLoss bool
 	// ServerGone means that the user vouches that the old server is off. See drives.Probe.Quick.
 	ServerGone bool

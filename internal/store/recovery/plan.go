@@ -16,7 +16,7 @@ import (
 
 // Plan says which state a restore brings back, and what that costs. It is complete before anything is changed.
 type Plan struct {
-	As      time.Time `json:"as_of"` // of the last change that is restored
+	As      time.Time `json:"as_of,omitzero"` // of the last change that is restored
 	Group   uint32    `json:"group,omitempty"`
 	Sources []string  `json:"sources,omitempty"` // the drives, backups or directory that the metadata is read from
 	Gap     string    `json:"gap,omitempty"`     // describes the damage at which the metadata ends
@@ -54,6 +54,7 @@ type Plan struct {
 	expired    bool            // an undo whose data is no longer kept in quarantine
 	holdEnded  bool            // on all drives, and not only on those that were removed
 	removed    []string        // places of the drives that may have taken such data with them
+	lacksKeys  bool            // see regainKeys
 	journalGap error           // in the journal of a store in a bucket
 }
 
@@ -152,6 +153,9 @@ func (c consent) check(p *Plan) error {
 		return fsapi.Errorf(fsapi.Immutable,
 			"the restore would remove these files under retention, or their protection:%s\nNothing was changed. Restore a later moment; "+
 				"or copy the files out, and repeat the command with --lose-retained", loss.Lines(drives.MaxFilesInMessage))
+	case p.lacksKeys && !c.acceptLoss:
+		return fsapi.Errorf(fsapi.Unauthorized, "nothing was changed. Start the server, and use 'strake key passwd' to set the password that the store had "+
+			"before the last restore. Then repeat this command with that password. If it is lost, add --accept-loss")
 	case p.expired && p.Gone.Count > 0 && !c.expired:
 		files := strings.Join(p.Gone.firstLines("", drives.MaxFilesInMessage), "\n")
 		if len(p.removed) > 0 {

@@ -104,6 +104,7 @@ type rebuild struct {
 	image     *state      // the metadata in the data directory, if that is an old image which was used after present
 	origin    origin
 	replaced  string // see replacedMeta
+	regained  []byte // a wrapped keyring for saveKeyring to merge: see regainKeys
 	undoable  bool   // the staged metadata has a new undoRecord
 	pending   pendingRecord
 	unreached []foundDrive // those of pending that the next start must take back
@@ -534,7 +535,7 @@ func (r *rebuild) openKeyring(ctx context.Context) (err error) {
 // does not open is a problem, and the restore goes on without it.
 func (r *rebuild) saveKeyring(ctx context.Context) error {
 	if r.inBucket { // its keyring does not go back
-		return nil
+		return r.QueueKeys(r.regained)
 	}
 	if r.keyCopy != nil {
 		if err := r.putKeyring(r.keyCopy); err != nil {
@@ -549,8 +550,10 @@ func (r *rebuild) saveKeyring(ctx context.Context) error {
 	if len(r.backups) > 0 { // a backup may have the highest epoch, and yet lack keys of the drives
 		err = errors.Join(err, drives.MergeKeyring(ctx, &r.Node, slices.Concat(r.backups, r.finder.drives()), datadir.RestoredMetadata))
 	}
-	if err == nil && r.origin.keyring != nil {
-		err = datadir.MergeKeyring(ctx, &r.Node, r.origin.keyring, datadir.RestoredMetadata)
+	for _, other := range [][]byte{r.origin.keyring, r.regained} {
+		if err == nil && other != nil {
+			err = datadir.MergeKeyring(ctx, &r.Node, other, datadir.RestoredMetadata)
+		}
 	}
 	if err == nil || errors.Is(err, fsapi.IO) {
 		return err

@@ -355,6 +355,18 @@ func (u *undo) hasReturned(ctx context.Context, d drive.Drive) bool {
 	return newer && head.Epoch >= u.last.Epoch
 }
 
+// rejoins reports whether the other history on a drive is the one that s brings back.
+func (u *undo) rejoins(ctx context.Context, s *staged, d drive.Drive) bool {
+	if slices.ContainsFunc(u.returned, func(r drive.Drive) bool { return r.Info().ID == d.Info().ID }) {
+		return true
+	}
+	if !u.present.preserves(d) {
+		return false
+	}
+	head := u.newestHead(ctx, []drive.Drive{d})
+	return head.Epoch != 0 && head.Epoch == u.last.Epoch && head.Stamp <= s.end.Stamp
+}
+
 // adjust implements procedure.adjust.
 func (u *undo) adjust(ctx context.Context, s *staged) error {
 	if err := u.lookAround(ctx, s.meta); err != nil {
@@ -373,9 +385,10 @@ func (u *undo) adjust(ctx context.Context, s *staged) error {
 	if err != nil {
 		return err
 	}
-	selected := func(setting string) bool { // a returned drive is no longer the one with another history
+	rejoined := slices.DeleteFunc(u.visible.drives(), func(d drive.Drive) bool { return !u.rejoins(ctx, s, d) })
+	selected := func(setting string) bool {
 		return isCarried(setting) && !decided[setting] &&
-			!slices.ContainsFunc(u.returned, func(d drive.Drive) bool { return setting == "drive.generation."+d.Info().ID.String() })
+			!slices.ContainsFunc(rejoined, func(d drive.Drive) bool { return setting == "drive.generation."+d.Info().ID.String() })
 	}
 	timeline, err := u.present.meta.Timeline(ctx)
 	if err != nil {
