@@ -202,7 +202,7 @@ type metaRestoreCmd struct {
 	ServerGone   bool `help:"The old server is destroyed or switched off: wait 25 seconds for a sign of it in a bucket, instead of up to 16 minutes."`
 	WithMoved    bool `help:"Also restore the volumes that have moved out of metadata group 0 since. The moved ones stay, under other names."`
 	LoseRetained bool `help:"Restore even if files under retention, or their protection, are lost by it. They are listed."`
-	AcceptLoss   bool `help:"Undo even if the quarantine has ended, and the content of some files is gone; if the journal in a bucket has a further gap; or if later keys need a lost password."`
+	AcceptLoss   bool `help:"Undo even if the quarantine has ended, and the content of some files is gone; if the journal in a bucket has a further gap; or if some data keys are lacking."`
 }
 
 // absolute makes local paths absolute, and leaves URLs unchanged.

@@ -47,7 +47,13 @@ func (n *Node) cacheKeyring(shared []byte) error {
 
 // CacheRestoredKeyring durably replaces the cached keyring by the wrapped one of a backup or dump. The store gets the keys
 // that only the cache had when it is next opened for writing. The caller holds the lock of the data directory.
-func (n *Node) CacheRestoredKeyring(data []byte) error { return n.replaceCache(data, 0) }
+func (n *Node) CacheRestoredKeyring(data []byte) error {
+	path := filepath.Join(n.Dir.Path, cachedStoreFile)
+	if err := n.FS.Remove(path); err != nil && !osfs.Absent(err) { // it may name another store
+		return fsapi.Wrap(fsapi.IO, err, "remove "+path)
+	}
+	return n.replaceCache(data, 0)
+}
 
 // replaceCache overwrites the cached keyring. One of generation newerFrom or later waits in a file for salvageNewerKeyrings,
 // since this process may never become the writer. An earlier one waits for settleCache.

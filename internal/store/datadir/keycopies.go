@@ -132,10 +132,23 @@ func keepKeyring(n *Node, data []byte) error {
 	return fsapi.Wrap(fsapi.IO, osfs.ReplaceFile(n.FS, path, data, 0o600), "write "+path)
 }
 
-// OpensCopy reports whether the passwords and keys at hand open a wrapped copy of the open keyring. It may prompt for a password.
-func OpensCopy(ctx context.Context, n *Node, data []byte) bool {
+// CheckCopy returns nil if the passwords and keys at hand open a wrapped copy of the open keyring, and fsapi.Conflict if the two
+// then use one number for different data keys. It may prompt for a password.
+func CheckCopy(ctx context.Context, n *Node, data []byte) error {
 	found, err := openCopy(ctx, n, data, true)
-	return err == nil && found.Close() == nil
+	if err != nil {
+		return err
+	}
+	defer func() { _ = found.Close() }() // it only wipes
+	for _, v := range found.Volumes() {
+		for _, version := range v.Versions {
+			theirs, _ := found.DataKey(v.ID, version.Number) // it was just listed
+			if own, err := n.Keys.DataKey(v.ID, version.Number); err == nil && !bytes.Equal(own, theirs) {
+				return fsapi.Errorf(fsapi.Conflict, "data key %d of volume %d differs", version.Number, v.ID)
+			}
+		}
+	}
+	return nil
 }
 
 // openCopy opens a copy of the open keyring. ask allows a prompt for its password.

@@ -64,7 +64,8 @@ func (r *rebuild) carry(ctx context.Context, s *staged, what carrying) error {
 	if err != nil {
 		return err
 	}
-	if err := r.regainKeys(ctx, s); err != nil {
+	locked, err := r.regainKeys(ctx, s)
+	if err != nil {
 		return err
 	}
 	if err := c.Numbers(ctx); err != nil {
@@ -73,20 +74,15 @@ func (r *rebuild) carry(ctx context.Context, s *staged, what carrying) error {
 	if err := c.Settings(ctx, what.selected, undo); err != nil {
 		return err
 	}
-	if r.regained != nil {
-		if err := s.meta.DeleteSetting(ctx, lockedKeyringSetting); err != nil {
-			return err
-		}
-	}
 	s.keptAccess = !r.present.truncated
 	if err := r.keepSiteRoles(ctx, s); err != nil {
 		return err
 	}
-	if locked := r.lockedOnDrives(ctx); locked != nil {
-		what.locations = false // the content there may be encrypted with its keys
-		if err := s.keepLocked(ctx, locked); err != nil {
-			return err
-		}
+	if newer := r.lockedOnDrives(ctx, s); newer != nil {
+		locked, what.locations = newer, false // the content there may be encrypted with its keys
+	}
+	if err := putLocked(ctx, s.meta, locked); err != nil {
+		return err
 	}
 	if s.carried = what.locations; s.carried {
 		if err := c.Locations(ctx); err != nil {

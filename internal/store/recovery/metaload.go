@@ -159,8 +159,8 @@ func (r *rebuild) compareDump(ctx context.Context, s *staged) error {
 
 // findNewerThanDump reports whether it has set r.present to a later state than s.
 func (r *rebuild) findNewerThanDump(ctx context.Context, s *staged) (bool, error) {
-	r.PasswordPrompt = nil // a plain dump loads without the password
 	if r.Keys == nil {
+		r.PasswordPrompt = nil // a plain dump loads without the password
 		if err := r.openKeyring(ctx); err != nil {
 			return false, err
 		}

@@ -54,7 +54,7 @@ type Plan struct {
 	expired    bool            // an undo whose data is no longer kept in quarantine
 	holdEnded  bool            // on all drives, and not only on those that were removed
 	removed    []string        // places of the drives that may have taken such data with them
-	lacksKeys  bool            // see regainKeys
+	keysAdvice string          // what to do about an undo that lacks keys; "": it lacks none
 	journalGap error           // in the journal of a store in a bucket
 }
 
@@ -153,9 +153,8 @@ func (c consent) check(p *Plan) error {
 		return fsapi.Errorf(fsapi.Immutable,
 			"the restore would remove these files under retention, or their protection:%s\nNothing was changed. Restore a later moment; "+
 				"or copy the files out, and repeat the command with --lose-retained", loss.Lines(drives.MaxFilesInMessage))
-	case p.lacksKeys && !c.acceptLoss:
-		return fsapi.Errorf(fsapi.Unauthorized, "nothing was changed. Start the server, and use 'strake key passwd' to set the password that the store had "+
-			"before the last restore. Then repeat this command with that password. If it is lost, add --accept-loss")
+	case p.keysAdvice != "" && !c.acceptLoss:
+		return fsapi.Errorf(fsapi.Conflict, "the undo lacks data keys, and nothing was changed. %s", p.keysAdvice)
 	case p.expired && p.Gone.Count > 0 && !c.expired:
 		files := strings.Join(p.Gone.firstLines("", drives.MaxFilesInMessage), "\n")
 		if len(p.removed) > 0 {
