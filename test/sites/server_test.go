@@ -71,6 +71,9 @@ func (s *server) kill() {
 		s.process.Kill()
 		s.earlier, s.process = s.output(), nil
 	}
+	if s.way != nil { // the server of another test may get the port
+		s.way.lead("")
+	}
 }
 
 // stop ends the server as its user would.
