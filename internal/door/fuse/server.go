@@ -179,6 +179,9 @@ func (s *Server) Done() <-chan struct{} { return s.served }
 // Settle waits until the kernel's caches reflect all changes that other doors made before the call.
 func (s *Server) Settle(ctx context.Context) error { return s.r.inval.settle(ctx) }
 
+// Sync makes the earlier writes through the mount durable.
+func (s *Server) Sync(ctx context.Context) error { return s.r.fs.Syncfs(ctx) }
+
 // freeWait is how long Free waits for programs that are about to close their files.
 const freeWait = 2 * time.Second
 

@@ -29,6 +29,9 @@ type Server interface {
 	Done() <-chan struct{}
 	// Settle waits until the kernel's caches reflect the earlier changes of other doors. It does nothing for NFS.
 	Settle(ctx context.Context) error
+	// Sync is the mount's barrier (D33). It writes back the kernel's dirty and mapped pages, and then calls
+	// vfs.FS.Syncfs. It waits for an unreachable server until ctx ends. It may be called after the mount has ended.
+	Sync(ctx context.Context) error
 	// Free unmounts the directory, or returns fsapi.Busy if files are open there.
 	Free() error
 	// Expire unmounts the directory if it is unused, and reports whether it did.

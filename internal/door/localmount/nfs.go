@@ -19,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/mountinfo"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // kernel abstracts the mount commands and the mount table of macOS, so that tests can replace them.
@@ -43,6 +44,7 @@ const (
 // nfsMount is a mount of a privateDoor.
 type nfsMount struct {
 	kernel kernel
+	fs     vfs.FS
 	door   *privateDoor
 	dir    string // without symlinks
 	hides  bool
@@ -82,7 +84,7 @@ func mountNFS(o *Options, k kernel) (Server, error) {
 	if o.PlainCache != 0 {
 		return nil, fsapi.Errorf(fsapi.NotSupported, "the mount option plain_cache works on Linux only: leave it out")
 	}
-	m := &nfsMount{kernel: k, log: cmp.Or(o.Log, slog.Default()), done: make(chan struct{})}
+	m := &nfsMount{kernel: k, fs: o.FS, log: cmp.Or(o.Log, slog.Default()), done: make(chan struct{})}
 	m.end = sync.OnceFunc(func() { close(m.done) })
 	if err := m.prepare(o.Dir); err != nil {
 		return nil, err
@@ -176,6 +178,9 @@ func (m *nfsMount) Done() <-chan struct{} { return m.done }
 
 // Settle implements Server. NFSv3 has no invalidations to wait for.
 func (m *nfsMount) Settle(context.Context) error { return nil }
+
+// Sync implements Server.
+func (m *nfsMount) Sync(ctx context.Context) error { return m.fs.Syncfs(ctx) }
 
 // Attached implements Server. It returns true if the mount table cannot be read, because the door must stay
 // open for as long as the kernel may call it.
