@@ -6,8 +6,9 @@ type Device struct {
 	Name      string `json:"name"`
 	Export    string `json:"export"`
 	Size      int64  `json:"size"`
-	UsedBytes int64  `json:"used"`          // bytes written and not discarded
-	OpenMode  string `json:"use,omitempty"` // shared or exclusive, while it is in use
+	UsedBytes int64  `json:"used"`                // bytes written and not discarded
+	OpenMode  string `json:"use,omitempty"`       // shared or exclusive, while it is in use
+	Exclusive bool   `json:"exclusive,omitempty"` // it admits one client at a time, whatever the export name says
 }
 
 // Devices is a list of devices. Socket is the local NBD socket, if there is one.
@@ -22,4 +23,6 @@ type DeviceChange struct {
 	Name   string `json:"name"`
 	Size   int64  `json:"size,omitempty"`
 	Force  bool   `json:"force,omitempty"`
+	// Exclusive is Device.Exclusive, for creating a device and for setting its sharing.
+	Exclusive bool `json:"exclusive,omitempty"`
 }

@@ -60,10 +60,12 @@ var (
 
 // Block devices of the NBD door.
 var (
-	ListDevices  = JSON[api.Named, api.Devices]{get("/v1/admin/devices", "List the disks that the NBD door serves.")}
-	CreateDevice = JSON[api.DeviceChange, api.Device]{post("/v1/admin/devices", "Make a disk.")}
-	ResizeDevice = JSON[api.DeviceChange, api.Device]{post("/v1/admin/devices/resize", "Change the size of a disk.")}
-	RemoveDevice = JSON[api.DeviceChange, api.Device]{post("/v1/admin/devices/remove", "Delete a disk; refused while it is in use.")}
+	ListDevices   = JSON[api.Named, api.Devices]{get("/v1/admin/devices", "List the disks that the NBD door serves.")}
+	CreateDevice  = JSON[api.DeviceChange, api.Device]{post("/v1/admin/devices", "Make a disk.")}
+	ResizeDevice  = JSON[api.DeviceChange, api.Device]{post("/v1/admin/devices/resize", "Change the size of a disk.")}
+	SetDevice     = JSON[api.DeviceChange, api.Device]{post("/v1/admin/devices/set", "Make a disk exclusive or shared.")}
+	ReleaseDevice = JSON[api.DeviceChange, api.Device]{post("/v1/admin/devices/release", "Forget a disk's disconnected clients and their lost writes.")}
+	RemoveDevice  = JSON[api.DeviceChange, api.Device]{post("/v1/admin/devices/remove", "Delete a disk; refused while it is in use.")}
 )
 
 // Background jobs.
