@@ -23,6 +23,10 @@ const QuotaXattr = "trusted.strake.quota"
 // or replaces it: "trash", "versions" or "nothing". It is not listed.
 const KeepsXattr = "trusted.strake.keeps"
 
+// LockedXattr is an attribute that the superuser can read on a file that a client of another door than the caller's has
+// locked, and on the directories above it. It is empty, and not listed.
+const LockedXattr = "trusted.strake.locked"
+
 // PathXattrPrefix begins the attributes that tell where a directory (see PathAt) or a file was. They are not listed.
 const PathXattrPrefix = "trusted.strake.path"
 
