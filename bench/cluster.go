@@ -242,7 +242,7 @@ func (m *machine) mountDir(i int) string {
 // mountRemote mounts the files of the first server over the network.
 func (m *machine) mountRemote(i int) error {
 	dir := m.mountDir(i)
-	if _, err := m.tool(m.o.strake, "mount", dir, "--server", "http://"+nodeAddress(1)+":7420", "--token-file", m.dir+"/data/token"); err != nil {
+	if _, err := m.tool(m.o.strake, "mount", dir, "--server", "http://"+nodeAddress(1)+":7420", "--token-file", m.dir+"/data/token", "--data", dir+".data"); err != nil {
 		return err
 	}
 	m.beside = append(m.beside, func() error { return exec.Command(m.o.strake, "umount", dir).Run() })

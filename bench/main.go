@@ -26,6 +26,7 @@ type options struct {
 	dir      string // on the disk to measure
 	cache    string // where programs are built
 	strake   string // binary; built if empty
+	other    string // binary of another version, for the set versions
 	loopback string // binary; built if empty
 	groups   string // a set of groups
 	only     string // regular expression over groups' names
@@ -52,6 +53,7 @@ func main() {
 	flag.StringVar(&o.dir, "dir", "", "directory on the disk to measure (default: a new one below the temporary directory)")
 	flag.StringVar(&o.cache, "cache", "", "directory to build programs in (default: in the user's cache)")
 	flag.StringVar(&o.strake, "strake", "", "strake binary (default: built from this tree)")
+	flag.StringVar(&o.other, "other", "", "with -groups versions: the strake binary to compare with")
 	flag.StringVar(&o.loopback, "loopback", "", "loopback binary, called with a mount point and a directory (default: built)")
 	flag.StringVar(&o.client, "s3client", "", "s3client binary (default: built from this tree)")
 	flag.StringVar(&o.gateway, "versitygw", "", "versitygw binary (default: the one that tools/needs test prepares)")
@@ -59,7 +61,7 @@ func main() {
 	flag.DurationVar(&o.delay, "delay", 20*time.Millisecond, "added to each request to the bucket in the groups store and postgres")
 	flag.StringVar(&o.juicefs, "juicefs", "", "juicefs binary, for -groups peers and the group store (default: JuiceFS is not measured)")
 	flag.StringVar(&o.link, "link", "", "the object store is at the other end of a cable of this rate, as 1gbit (tc's RATE), not on loopback")
-	flag.StringVar(&o.groups, "groups", "mount", "set of groups: mount, against a loopback mount; storage, drives and buckets; cluster, several machines; ceiling, a loopback without fsync against one with; peers, what -peer and -juicefs name")
+	flag.StringVar(&o.groups, "groups", "mount", "set of groups: mount, against a loopback mount; storage, drives and buckets; cluster, several machines; ceiling, a loopback without fsync against one with; peers, what -peer and -juicefs name; versions, against the build that -other names")
 	flag.StringVar(&o.only, "only", "", "measure only groups of the set whose name matches: "+groupNames())
 	flag.IntVar(&o.rounds, "rounds", 3, "how often each takes its turn")
 	size := flag.Int("size", 1024, "MiB of the large file")
@@ -160,12 +162,15 @@ func chosen(o *options) (set []group, err error) {
 	if (o.groups == "peers") != (len(o.peers) > 0) || len(o.peers) == 1 {
 		return nil, errNoPeers
 	}
+	if (o.groups == "versions") != (o.other != "") {
+		return nil, errNoOther
+	}
 	if err := o.peers.distinct(); err != nil {
 		return nil, err
 	}
 	all, ok := sets()[o.groups]
 	if !ok {
-		return nil, fmt.Errorf("there is no set of groups %q: want mount, storage, cluster, ceiling or peers", o.groups)
+		return nil, fmt.Errorf("there is no set of groups %q: want mount, storage, cluster, ceiling, peers or versions", o.groups)
 	}
 	for _, g := range all {
 		if only.MatchString(g.name) {

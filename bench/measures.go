@@ -39,7 +39,7 @@ type group struct {
 // sets are the sets of groups by name.
 func sets() map[string][]group {
 	storage := slices.Concat(storageGroups(), storeGroups(), []group{nbdGroup(), agingGroup(), wearGroup()})
-	return map[string][]group{"mount": mountGroups(), "storage": storage, "cluster": clusterGroups(), "ceiling": ceilingGroups(), "peers": peerGroups()}
+	return map[string][]group{"mount": mountGroups(), "storage": storage, "cluster": clusterGroups(), "ceiling": ceilingGroups(), "peers": peerGroups(), "versions": versionGroups()}
 }
 
 // ceilingGroups measure what cannot be exceeded on this machine: by a file system
@@ -127,7 +127,7 @@ func memory(name, what string) measure {
 
 func groupNames() string {
 	var all []string
-	for _, set := range []string{"mount", "storage", "cluster", "ceiling"} {
+	for _, set := range []string{"mount", "storage", "cluster", "ceiling", "versions"} {
 		var names []string
 		for _, g := range sets()[set] {
 			names = append(names, g.name)
