@@ -220,11 +220,14 @@ func emptyTrash(w *world, _ step) error {
 
 // syncAll makes the model's state durable as a program can, with fsync. Unlike a flush, that
 // leaves data in the journal, copies pending, and the drives' copies of the metadata behind.
-func syncAll(w *world) error { return w.inEachVolume(func() error { return syncVolume(w) }) }
+func syncAll(w *world) error {
+	return w.inEachVolume(func() error { return syncFiles(w, func(*file) bool { return true }) })
+}
 
-func syncVolume(w *world) error {
+// syncFiles makes all names of the current volume durable, and the content of some files.
+func syncFiles(w *world, which func(*file) bool) error {
 	for _, p := range sorted(w.files) {
-		if f := w.files[p]; f.unsynced {
+		if f := w.files[p]; f.unsynced && which(f) {
 			if err := w.doors["mount1"].(*mount).fsync(p); err != nil {
 				return err
 			}

@@ -127,6 +127,7 @@ func (w *world) write(p string, data []byte, sync bool) {
 		w.put(p, &file{attributes: defaultAttributes()})
 	}
 	w.files[p].data, w.files[p].unsynced, w.files[p].writer = data, !sync, unknownWriter
+	w.files[p].keptBy = nil
 }
 
 // writeCopy adds a copied file to the model.
@@ -138,7 +139,10 @@ func (w *world) writeCopy(p string, data []byte, a attributes) {
 func (w *world) rewrite(s step, data []byte, sync bool) {
 	same := w.files[s.path] != nil && bytes.Equal(w.files[s.path].data, data)
 	w.supersede(s.door, s.path, same)
-	if w.write(s.path, data, sync); !same {
+	keeper := keeperAfter(w.doors[s.door], w.files[s.path])
+	w.write(s.path, data, sync)
+	w.files[s.path].keptBy = keeper
+	if !same {
 		w.files[s.path].writer = w.writerAt(s.door, s.path)
 	}
 }

@@ -177,6 +177,7 @@ var operations = []operation{
 
 	{name: "upgrade", run: upgrade},
 	{name: "restart", feature: "crashes", weight: 2, draw: drawNode("kill", "kill", "stop"), run: restart},
+	{name: "late-client", feature: "crashes", weight: 1, door: isRemoteMount, draw: drawHow("kill", "kill", "look"), run: lateClient},
 	{name: "failover", stores: []string{cluster}, run: failover},
 	{name: "destroy", feature: "losses", weight: 2, stores: withDrives, draw: drawLoss, run: destroy},
 	{name: "lose-machine", feature: "losses", weight: 1, stores: []string{single, small, cloud, bucket}, run: loseMachine},

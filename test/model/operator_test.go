@@ -50,10 +50,14 @@ func readBack(w *world) error {
 
 func restart(w *world, s step) error {
 	m := w.node(s)
-	if err := end(w, m, s.how); err != nil {
-		return err
+	var err error
+	if s.how == "kill" {
+		err = crash(w, m)
+	} else {
+		m.stop(syscall.SIGTERM)
+		err = start(w, m)
 	}
-	if err := start(w, m); err != nil {
+	if err != nil {
 		return err
 	}
 	return readAllVolumes(w)

@@ -29,8 +29,9 @@ type file struct {
 	attributes
 	data     []byte // is replaced, never changed in place
 	retained bool
-	unsynced bool // written without fsync: a crash may lose that
-	charged  bool // has had a name in quotaDir, so that its quota may apply
+	unsynced bool   // written without fsync: a crash of the writer's own process may lose that
+	keptBy   *mount // the remote mount that made all unsynced writes, and so keeps them through a server's crash; or nil
+	charged  bool   // has had a name in quotaDir, so that its quota may apply
 	writer   writer
 	chunks   []string // ids; only of a file in a snapshot, which the store does not explain later
 }

@@ -1,0 +1,117 @@
+//go:build linux
+
+package model
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"syscall"
+
+	"github.com/strakefs/strake/test/harness"
+)
+
+func isRemoteMount(d door) bool {
+	m, ok := d.(*mount)
+	return ok && m.remote
+}
+
+// keeperAfter returns the value of file.keptBy after a door has written f, which is nil for a new file.
+func keeperAfter(d door, f *file) *mount {
+	if !isRemoteMount(d) || f != nil && f.unsynced && f.keptBy != d {
+		return nil
+	}
+	return d.(*mount)
+}
+
+// crash kills a server and starts it again. Files that were closed on remote mounts get no fsync before that: they must survive
+// without it (D33).
+func crash(w *world, m *machine) error {
+	if err := w.inEachVolume(func() error { return syncFiles(w, func(f *file) bool { return f.keptBy == nil }) }); err != nil {
+		return err
+	}
+	m.stop(syscall.SIGKILL)
+	if err := start(w, m); err != nil {
+		return err
+	}
+	// A mount that has missed the grace period sends its files a moment later.
+	return w.inEachVolume(func() error {
+		for _, p := range sorted(w.files) {
+			if f := w.files[p]; f.unsynced {
+				if err := f.keptBy.fsync(p); err != nil {
+					return violated("closed file", "fsync of %s after the crash: %v", p, err)
+				}
+				f.unsynced = false
+			}
+		}
+		return nil
+	})
+}
+
+// lateClient closes files on a remote mount, which then stands still until the server has given it up: because the server has
+// crashed ("kill"), or because another client wants to "look". All files must arrive, and no conflict copy (D33).
+func lateClient(w *world, s step) error {
+	const old, newDir = inboxDir + "/old", inboxDir + "/new"
+	m := w.doors[s.door].(*mount)
+	leader, err := w.leader()
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(w.mkdirAll(inboxDir), store(w, "rest", old, w.freshContent()), syncAll(w)); err != nil {
+		return err
+	}
+	want := map[string][]byte{old: w.freshContent(), inboxDir + "/other": w.freshContent(), newDir + "/large": w.freshContent(), newDir + "/small": []byte("small")}
+	if err := m.at(newDir, func(local string) error { return os.Mkdir(local, 0o755) }); err != nil {
+		return err
+	}
+	for _, p := range []string{old, inboxDir + "/other", newDir + "/large", newDir + "/small"} { // deferred changes come last
+		if err := m.create(p, want[p], false); err != nil {
+			return err
+		}
+	}
+
+	if err := m.client.Signal(syscall.SIGSTOP); err != nil {
+		return err
+	}
+	if s.how == "kill" {
+		leader.stop(syscall.SIGKILL)
+		if err := start(w, leader); err != nil {
+			return err
+		}
+	}
+	w.await("the server no longer waits for the mount", func() error {
+		if _, err := (restDoor{w}).list(inboxDir); err != nil {
+			return err
+		}
+		return restDoor{w}.put("/barrier", nil)
+	})
+	if err := m.client.Signal(syscall.SIGCONT); err != nil {
+		return err
+	}
+
+	if err := harness.Poll(harness.Timeout/2, func() error { return checkInbox(w, want) }); err != nil {
+		return violated("closed file", "%v", err)
+	}
+	if err := m.fsync(old); err != nil {
+		return violated("closed file", "all files have arrived, but fsync fails: %v", err)
+	}
+	return errors.Join(checkInbox(w, want), removeTree(w, inboxDir), readAllVolumes(w))
+}
+
+// checkInbox checks that inboxDir has these files, and no others.
+func checkInbox(w *world, want map[string][]byte) error {
+	got, err := restDoor{w}.list(inboxDir)
+	if err != nil {
+		return err
+	}
+	if slices.Sort(got); !slices.Equal(got, sorted(want)) {
+		return fmt.Errorf("the files are %q, want %q", got, sorted(want))
+	}
+	for p, data := range want {
+		if err := checkStored(w, p, data); err != nil {
+			return err
+		}
+	}
+	return nil
+}
