@@ -44,7 +44,7 @@ var clients = [5]struct {
 func (c *chronicle) sit(m, home *machine) *seat {
 	c.t.Helper()
 	s := &seat{c: c, number: len(c.seats), machine: m, dir: filepath.Join(c.t.TempDir(), "files")}
-	s.mount = m.command(context.Background(), "mount", s.dir, "--foreground", "--server", "http://"+home.address+":7420", "--token", c.token)
+	s.mount = m.command(context.Background(), "mount", s.dir, "--foreground", "--data", m.data, "--server", "http://"+home.address+":7420", "--token", c.token)
 	s.mount.Stdout, s.mount.Stderr = m.log, m.log
 	if err := s.mount.Start(); err != nil {
 		c.t.Fatal(err)

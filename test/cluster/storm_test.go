@@ -136,7 +136,7 @@ func (s *storm) mount(client, home *machine) string {
 	dir := filepath.Join(s.t.TempDir(), "files")
 	ctx, cancel := context.WithTimeout(s.t.Context(), bearable)
 	defer cancel()
-	mount := client.command(ctx, "mount", dir, "--server", "http://"+home.address+":7420", "--token", s.token)
+	mount := client.command(ctx, "mount", dir, "--data", client.data, "--server", "http://"+home.address+":7420", "--token", s.token)
 	if out, err := mount.CombinedOutput(); err != nil {
 		s.t.Fatalf("mount: %v\n%s", err, out)
 	}

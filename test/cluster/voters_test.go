@@ -92,7 +92,7 @@ func (m *machine) mount(home, first *machine, more ...string) (dir string) {
 		m.t.Fatal(err)
 	}
 	dir = filepath.Join(m.t.TempDir(), "files")
-	mount := m.command(m.t.Context(), append([]string{"mount", dir, "--server", "http://" + home.address + ":7420", "--token", strings.TrimSpace(string(token))}, more...)...)
+	mount := m.command(m.t.Context(), append([]string{"mount", dir, "--data", dir + ".data", "--server", "http://" + home.address + ":7420", "--token", strings.TrimSpace(string(token))}, more...)...)
 	if out, err := mount.CombinedOutput(); err != nil {
 		m.t.Fatalf("mount: %v\n%s", err, out)
 	}
