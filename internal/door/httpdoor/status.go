@@ -57,11 +57,11 @@ func Status(k fsapi.Kind) int {
 		return http.StatusNotImplemented
 	case fsapi.TimedOut:
 		return http.StatusGatewayTimeout
-	case fsapi.Closed, fsapi.Fenced:
+	case fsapi.Closed, fsapi.Fenced, fsapi.Lost: // Lost: this node's session with the leader has ended under the request
 		return http.StatusServiceUnavailable
 	case fsapi.Interrupted:
 		return 499 // nginx's "client closed request"
-	case fsapi.Other, fsapi.Corrupt, fsapi.IO, fsapi.Lost:
+	case fsapi.Other, fsapi.Corrupt, fsapi.IO:
 	}
 	return http.StatusInternalServerError
 }

@@ -117,7 +117,7 @@ func toAPIError(err error) *apiError {
 		code = "OperationAborted"
 	case fsapi.Busy, fsapi.TimedOut, fsapi.Archived:
 		code = "SlowDown"
-	case fsapi.Closed, fsapi.Fenced:
+	case fsapi.Closed, fsapi.Fenced, fsapi.Lost: // Lost: this node's session with the leader has ended under the request
 		code = "ServiceUnavailable"
 	case fsapi.FileTooBig, fsapi.TooBig:
 		code = "EntityTooLarge"
