@@ -152,6 +152,7 @@ func (r *request) write(in *ninep.Twrite) (ninep.Message, error) {
 	switch {
 	case p.open != nil && p.open.file != nil:
 		n, err = p.open.file.WriteAt(r, in.Data, int64(in.Offset))
+		p.open.written.Add(1)
 	case p.open != nil && p.open.xattr != nil:
 		n, err = p.open.xattr.write(r, in.Data, in.Offset)
 	default:

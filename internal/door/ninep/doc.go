@@ -15,7 +15,7 @@
 //
 // # Durability
 //
-// Twrite returns once vfs has accepted the data, and Tfsync makes it durable. Namespace changes survive a
+// Twrite returns once vfs has accepted the data, and Tfsync or Tclunk makes it durable. Namespace changes survive a
 // crash in order, and a Tfsync of any fid makes them durable.
 //
 // # Connections

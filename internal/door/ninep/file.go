@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/wire/ninep"
@@ -20,6 +21,9 @@ type openState struct {
 	dir    vfs.Dir
 	xattr  *xattrBuffer
 	locks  fidLocks // locks taken through file
+
+	written atomic.Uint64 // number of finished writes to file
+	synced  atomic.Uint64 // how many of them are known to be durable
 
 	mu sync.Mutex // held while dir is read
 }
@@ -44,13 +48,13 @@ func (o *openState) weight() int64 {
 // errTooManyFids reports that a limit on fids was reached.
 var errTooManyFids error = ninep.ENFILE
 
-// close releases the locks and closes the handle. Like close(2), it returns any write error not yet reported.
+// close releases the locks and closes the handle. It does not wait for storage.
 func (o *openState) close() error {
 	o.table.open.Add(-o.weight())
 	switch {
 	case o.file != nil:
-		err := o.locks.releaseAll(o.file)
-		return errors.Join(err, o.file.Close())
+		o.locks.releaseAll(o.file)
+		return o.file.Close()
 	case o.dir != nil:
 		return o.dir.Close()
 	}
@@ -193,13 +197,39 @@ func (r *request) fsync(in *ninep.Tfsync) (ninep.Message, error) {
 	defer r.unref(p)
 	switch {
 	case p.open != nil && p.open.file != nil:
-		err = p.open.file.Sync(r, in.Data != 0)
+		err = p.open.sync(r, in.Data != 0)
 	case p.open != nil && p.open.dir != nil:
 		err = p.open.dir.Sync(r)
 	default:
 		err = errNotOpen
 	}
 	return &ninep.Rfsync{}, err
+}
+
+// sync makes the file durable.
+func (o *openState) sync(ctx context.Context, dataOnly bool) error {
+	written := o.written.Load()
+	if err := o.file.Sync(ctx, dataOnly); err != nil {
+		return err
+	}
+	o.synced.Store(written)
+	return nil
+}
+
+// clunk implements Tclunk, which frees the fid even if it fails. It first makes the fid's writes durable, because the client
+// keeps no copy and outlives a crash of the server (D33).
+func (r *request) clunk(in *ninep.Tclunk) error {
+	p, err := r.ref(in.Fid)
+	if err != nil {
+		return err
+	}
+	var syncErr error
+	if o := p.open; o != nil && o.written.Load() != o.synced.Load() {
+		syncErr = o.sync(r, false)
+	}
+	r.unref(p)
+	closeErr := r.c.fids.clunk(in.Fid)
+	return errors.Join(syncErr, closeErr)
 }
 
 var errNotOpen = fsapi.Errorf(fsapi.BadHandle, "the fid is not open for this operation")

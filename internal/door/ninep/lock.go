@@ -32,19 +32,20 @@ type fidLocks struct {
 	readWrite vfs.File
 }
 
-// releaseAll releases the locks of all owners. It returns any write error of f that has not been reported
-// yet.
-func (ls *fidLocks) releaseAll(f vfs.File) error {
+// releaseAll releases the locks of all owners.
+func (ls *fidLocks) releaseAll(f vfs.File) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	err := f.Flush(context.Background(), vfs.LockOwner{})
+	ctx := context.Background()
 	for o := range ls.owners {
-		_ = f.Flush(context.Background(), o)
+		// Flush alone would do, but may wait out an outage. Only it works on a handle that has failed.
+		if f.SetLock(ctx, vfs.Lock{Owner: o, Type: vfs.LockNone, End: math.MaxInt64}, false) != nil {
+			_ = f.Flush(ctx, o)
+		}
 	}
 	if ls.readWrite != nil {
 		_ = ls.readWrite.Close()
 	}
-	return err
 }
 
 // addOwner records that o may hold a lock. It returns false if that would exceed maxLockers.

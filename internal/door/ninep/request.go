@@ -128,7 +128,7 @@ func (r *request) run() (ninep.Message, error) {
 	case *ninep.Twalk:
 		return r.walk(in)
 	case *ninep.Tclunk:
-		return &ninep.Rclunk{}, r.c.fids.clunk(in.Fid)
+		return &ninep.Rclunk{}, r.clunk(in)
 	case *ninep.Tgetattr:
 		return r.getattr(in)
 	case *ninep.Tsetattr:
