@@ -168,15 +168,10 @@ func TestKilled(t *testing.T) {
 	r := start(t)
 	kept := noise(1 << 20)
 	part := noise(64 << 20)
-	r.do("files", "put "+r.local("kept", kept)+" kept")
-	f, err := os.Open(filepath.Join(r.mount, "kept"))
-	if err == nil {
-		err = f.Sync()
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	_ = f.Close()
+	r.do("files", "put "+r.local("kept", kept)+" kept", "put "+r.local("last", []byte("closed"))+" last")
+	r.killStrake() // the client has only closed them
+	r.serve()
+	holds(t, "closed", r.mount, "last")
 	for _, kill := range []func(){
 		func() { r.killSamba(); r.share() },
 		func() { r.killStrake(); r.serve() },

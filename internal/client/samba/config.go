@@ -48,6 +48,8 @@ const commonText = `	read only = no
 	ea support = yes
 	store dos attributes = yes
 	strict sync = yes
+	# With a threshold, the module commit also syncs each written file when it is closed.
+	commit:dthresh = 1G
 	kernel oplocks = no
 `
 
@@ -57,7 +59,7 @@ const filesText = `[%s]
 	path = ` + mountsDir + `/%%u
 	# fileid lets Samba see that the users' mounts have the same files, for share modes and locks.
 	# After catia, shadow_copy2 would get wrong paths, and find no versions in deeper folders.
-	vfs objects = fileid shadow_copy2 catia fruit streams_xattr
+	vfs objects = fileid shadow_copy2 catia fruit streams_xattr commit
 	# Previous Versions: these mounts name each snapshot by its time.
 	shadow:snapdir = .strake/snapshots
 	shadow:format = @GMT-%%Y.%%m.%%d-%%H.%%M.%%S
@@ -74,7 +76,7 @@ const filesText = `[%s]
 const backupsText = `[%s]
 	comment = Time Machine backups
 	path = ` + mountsDir + `/%%u` + backupsSuffix + `
-	vfs objects = fileid catia fruit streams_xattr
+	vfs objects = fileid catia fruit streams_xattr commit
 	# A Mac resumes a backup after a short outage only with leases.
 	oplocks = yes
 	level2 oplocks = yes
