@@ -10,7 +10,7 @@ import (
 // types in this file, a node moves file data straight to and from the drives, and the leader handles only the metadata,
 // as in pNFS. Safe for concurrent use.
 type StagedData interface {
-	// ReadAt fills p with the bytes from off. It returns fsapi.Lost only if they are gone for good, and
+	// ReadAt fills p with the bytes from off. It returns fsapi.Lost only once their session has ended, and
 	// ErrSessionEnding or ErrServerStopping if the client may still resend them. After Done it fails promptly.
 	ReadAt(ctx context.Context, p []byte, off int64) error
 	// Done releases the bytes. It is called once, and does not block.

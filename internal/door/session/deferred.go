@@ -57,7 +57,7 @@ func applyDeferred(ctx context.Context, s *session, q *message.Deferred, _ []byt
 		}
 		if err != nil {
 			m.Failure = err.Error()
-			s.srv.o.Log.Error("a mount has lost changes that it had answered: its next fsync fails", "host", s.rec.Host, "dir", s.rec.Dir, "err", err)
+			s.srv.o.Log.Error("cannot apply changes that a mount had deferred: see 'strake status' on its machine", "host", s.rec.Host, "dir", s.rec.Dir, "err", err)
 			break
 		}
 		m.Tokens = append(m.Tokens, token)

@@ -93,7 +93,7 @@ func (srv *Server) pollGrace(g *gracePeriod) bool {
 			return false
 		}
 		delete(g.timedOut, id)
-		srv.o.Log.Info("a client did not reconnect in time: any data that it had not saved is lost", "host", r.Host, "dir", r.Dir)
+		srv.o.Log.Info("a client did not reconnect in time, and lost its session and locks; changes that it had not saved are missing until it sends them again", "host", r.Host, "dir", r.Dir)
 	}
 	for _, s := range reconnected {
 		// A client that stalls half way must not reclaim locks and writes after others have used the files.

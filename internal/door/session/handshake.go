@@ -35,6 +35,9 @@ func (srv *Server) Serve(conn net.Conn, client Client) error {
 		if s, err = srv.resolveSession(&hello, client); err != nil {
 			return nil, nil, err
 		}
+		if hello.Session == s.id {
+			s.established.Store(true)
+		}
 		welcome := s.buildWelcome(&hello)
 		h.s, h.conn, h.bulk = s, c, hello.Bulk
 		s.canResend.Store(hello.CanResend)

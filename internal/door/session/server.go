@@ -27,6 +27,8 @@ const (
 	LockLease = 10 * time.Second
 	// ReclaimTimeout is how long a grace period waits for the next client to reconnect.
 	ReclaimTimeout = 3 * time.Second
+	// handshakeGrace is how long a new session may be without a connection before its client has completed the handshake.
+	handshakeGrace = time.Second
 	// sessionTimeout is the silence after which a session ends even if it blocks nobody.
 	sessionTimeout = 24 * time.Hour
 )
@@ -204,6 +206,8 @@ func (srv *Server) expireSessions() {
 				s.resetSilence()
 			case silent >= s.rec.silenceTimeout(), silent >= LockLease && s.notices.anyPending(), silent >= LockLease && !s.canLoseLocks() && len(s.contendedFiles()) > 0:
 				srv.endSession(s, silent)
+			case silent > 0 && !s.established.Load() && srv.o.Clock.Now().Sub(s.began) >= handshakeGrace:
+				srv.endSession(s, 0) // its client will not resume it, and the next grace period would wait in vain
 			case silent >= LockLease && s.superseded.Load() && s.rights.Load().isDevice():
 				srv.endSession(s, 0)
 			default:
@@ -256,7 +260,7 @@ func (srv *Server) endSession(s *session, silent time.Duration) {
 	s.volState.sessions.Add(-1)
 	s.releaseState()
 	if silent > 0 {
-		srv.o.Log.Warn("a client timed out, and lost its locks and unsaved data", "host", s.rec.Host, "dir", s.rec.Dir, "address", s.address(), "silent", silent.Round(time.Second))
+		srv.o.Log.Warn("a client timed out, and lost its session and locks; changes that it had not saved are missing until it sends them again", "host", s.rec.Host, "dir", s.rec.Dir, "address", s.address(), "silent", silent.Round(time.Second))
 	}
 }
 

@@ -42,6 +42,7 @@ type session struct {
 	canResend     atomic.Bool // the client resends staged writes on request
 	canFollowMove atomic.Bool // message.Hello.CanFollowMove
 	superseded    atomic.Bool // see supersedeLocked
+	established   atomic.Bool // the client has named the session in a Hello, so it knows of it
 
 	ending        sync.Mutex    // held while the session is ended or saved
 	endDurable    chan struct{} // closed when the session's end is durable

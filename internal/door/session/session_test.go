@@ -1,9 +1,11 @@
 package session
 
 import (
+	"errors"
 	"testing"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
@@ -32,5 +34,20 @@ func TestRoleOfClient(t *testing.T) {
 		if got, want := s.localCred(q.Cred, fsapi.Call{}).Door, (fsapi.Door{Name: s.doorPrefix + c.door, Role: c.want}); got != want {
 			t.Errorf("limited %v, confined %v: got %+v, want %+v", c.rights.unprivileged, c.rights.confined, got, want)
 		}
+	}
+}
+
+// The volume drops a file's staged writes at fsapi.Lost. A session that went on could then commit them with success.
+func TestStagedWriteIsLostOnlyWithItsSession(t *testing.T) {
+	s := &session{srv: &Server{ctx: t.Context()}, endDurable: make(chan struct{})}
+	w := &stagedWrite{s: s, released: make(chan struct{}), resent: make(chan struct{})}
+	close(w.resent) // without data
+	if err := w.ReadAt(t.Context(), nil, 0); !errors.Is(err, vfs.ErrSessionEnding) {
+		t.Errorf("during the session: %v", err)
+	}
+	s.srv.running.Wait()
+	close(s.endDurable)
+	if err := w.ReadAt(t.Context(), nil, 0); !errors.Is(err, fsapi.Lost) {
+		t.Errorf("after its end: %v", err)
 	}
 }

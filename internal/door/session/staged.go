@@ -16,7 +16,8 @@ import (
 
 // The bytes of a large write may stay in the staging buffer of the client's node until they are stored (package
 // vfs/relay). If the node loses them, the server asks the client, which keeps every write until it is durable. They
-// count as lost only when the client no longer has them, or the end of its session is stored.
+// count as lost only when the end of its session is stored. So no commit succeeds for writes that the volume has dropped,
+// which would make the client free its copy.
 
 // StagingBuffers reaches the buffers in which nodes keep data that their mounts wrote. Safe for concurrent use.
 type StagingBuffers interface {
@@ -99,14 +100,30 @@ func (w *stagedWrite) ReadAt(ctx context.Context, p []byte, off int64) error {
 		}
 	}
 	if w.data == nil {
-		return w.lostError(errors.New("the client does not have it"))
+		return w.giveUp()
 	}
 	copy(p, w.data[off:])
 	return nil
 }
 
+// giveUp handles bytes that the client does not have either. The volume will drop the file's other staged writes with
+// them, so the session must end first.
+func (w *stagedWrite) giveUp() error {
+	s, cause := w.s, errors.New("the client does not have it")
+	switch {
+	case chans.IsClosed(w.released): // stored or truncated meanwhile
+		return cause
+	case chans.IsClosed(s.endDurable):
+		return w.lostError(cause)
+	case s.srv.ctx.Err() != nil:
+		return vfs.ErrServerStopping
+	}
+	s.srv.running.Go(func() { s.srv.endSession(s, 0) }) // in the background: it waits for this call
+	return vfs.ErrSessionEnding
+}
+
 func (w *stagedWrite) lostError(err error) error {
-	return fsapi.Errorf(fsapi.Lost, "data that %s wrote to inode %d and did not sync is lost: %w", w.s.rec.Host, w.key.Ino, err)
+	return fsapi.Errorf(fsapi.Lost, "data that %s wrote to inode %d and did not sync has not reached the server: %w", w.s.rec.Host, w.key.Ino, err)
 }
 
 // noticeRetryInterval is how often a notice is repeated, since the client may be reconnecting.
