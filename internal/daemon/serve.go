@@ -217,7 +217,7 @@ func (s *server) run(ctx context.Context, cfg config.Config, out io.Writer) (err
 	defer end()
 	if err := s.start(runCtx, out); err != nil {
 		end()
-		return errors.Join(err, s.shutdown())
+		return errors.Join(err, s.shutdown(false))
 	}
 	var over <-chan struct{}
 	if s.term != nil {
@@ -235,7 +235,7 @@ func (s *server) run(ctx context.Context, cfg config.Config, out io.Writer) (err
 		s.log.Warn("stepping down as leader")
 	}
 	end()
-	return errors.Join(err, s.shutdown())
+	return errors.Join(err, s.shutdown(ctx.Err() != nil))
 }
 
 // start starts the loops, opens the doors, and reports readiness.

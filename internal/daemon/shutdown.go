@@ -85,12 +85,15 @@ func (s *server) unsaved() (u health.Unsaved) {
 		return u
 	}
 	for _, v := range n.Volumes.All() {
-		found := local.FindUnsaved(context.Background(), v.Local, namedFiles-len(u.Paths))
+		found := local.FindUnsaved(context.Background(), v.Local, namedFiles)
 		u.Files += found.Files
 		u.Bytes += found.Bytes
 		u.Paths = append(u.Paths, found.Paths...)
 		u.Failed = errors.Join(u.Failed, found.Err)
+		u.LostFiles += found.LostFiles
+		u.LostPaths = append(u.LostPaths, found.LostPaths...)
 	}
+	u.Paths, u.LostPaths = u.Paths[:min(len(u.Paths), namedFiles)], u.LostPaths[:min(len(u.LostPaths), namedFiles)]
 	u.Why = u.Failed
 	if n.IsShared() { // a local engine's batches are in the page cache, which survives the process
 		u.Batches = uint64(n.Engine.LastSeq() - n.Engine.DurableSeq())
@@ -141,8 +144,9 @@ func (s *server) save() error {
 	}
 }
 
-// shutdown closes the doors, flushes the volumes, and only then closes the stack, so that no write is lost.
-func (s *server) shutdown() error {
+// shutdown closes the doors, flushes the volumes, and only then closes the stack, so that no write is lost. If the
+// process is exiting, it also fails for files that have lost writes before; a restart or a step-down must go on.
+func (s *server) shutdown(exiting bool) error {
 	s.ready.Store(false)
 	// A door may wait for requests that are blocked by the sessions' grace period. After the term, the end of that
 	// period can no longer be committed, so the session server is closed to release them.
@@ -155,7 +159,14 @@ func (s *server) shutdown() error {
 	errs := append(s.doors.shut(stream.ShutdownGrace, doorGrace), s.audit.Close())
 	s.dav.Close()
 	// The flush has no deadline: written data is not given up when the grace for requests runs out.
-	errs = append(errs, s.save(), s.stack.close(context.Background()))
+	errs = append(errs, s.save())
+	if u := s.unsaved(); u.LostFiles > 0 {
+		s.log.Error(u.Losses()) // the record ends here
+		if exiting {
+			errs = append(errs, fsapi.Errorf(fsapi.Lost, "%s: unless that client returns, write them again", u.Losses()))
+		}
+	}
+	errs = append(errs, s.stack.close(context.Background()))
 	if s.store.Drives.Closing.Skipped() {
 		s.stack.part.Host.LeaveFilesOpen()
 	}

@@ -415,14 +415,19 @@ const logFlushInterval = time.Second
 // the operation is only in this process's memory.
 const bucketFlushInterval = 5 * time.Second
 
+// logInterval returns how often FlushLog syncs the log.
+func (n *Store) logInterval() time.Duration {
+	if n.Config.Engine.Bucket() {
+		return bucketFlushInterval
+	}
+	return logFlushInterval
+}
+
 // FlushLog syncs the metadata log periodically, for clients that do not fsync. It logs the start and the end
 // of a failure once. It returns when ctx ends or the engine is fenced; after that no loop that writes should
 // go on.
 func (n *Store) FlushLog(ctx context.Context) {
-	failing, every := false, logFlushInterval
-	if n.Config.Engine.Bucket() {
-		every = bucketFlushInterval
-	}
+	failing, every := false, n.logInterval()
 	for waited := time.Duration(0); ; {
 		if clock.Sleep(ctx, clock.Aligned(n.Clock), logFlushInterval) != nil {
 			return

@@ -105,7 +105,8 @@ type File interface {
 	// Truncate is ftruncate(2).
 	Truncate(ctx context.Context, size int64) error
 	// Flush handles close(2) of one descriptor. It releases the POSIX locks of owner, and returns any write-back error
-	// that has not been reported yet.
+	// that has not been reported yet. If the file was modified and might stay only in memory for more than seconds, it
+	// waits in between until the file is durable or ctx ends (D33).
 	Flush(ctx context.Context, owner LockOwner) error
 	// Sync is fsync(2), or fdatasync(2) with dataOnly. It waits as the ack policy requires (D2), and reports lost writes (D6).
 	Sync(ctx context.Context, dataOnly bool) error

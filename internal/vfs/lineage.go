@@ -42,8 +42,11 @@ func (l *Lineage) Includes(a *fsapi.Attr) bool {
 	if l.Base.Change != 0 && (a.ContentVersion() == l.Base.Content || a.Size == 0 && l.Base.Size == 0) {
 		return true
 	}
-	return a.Change <= l.Change && slices.ContainsFunc(l.Written, func(v fsapi.ContentVersion) bool {
-		return a.ContentVersion() == v || a.HasContent(int64(PartialContentVersion(v, a.Change)))
+	caused := a.Change <= l.Change
+	// A server that drops a client's staged writes advances the counter, to a value that no write gives it.
+	mayBePartial := caused || a.Change%ChangeCounterStep != 0
+	return slices.ContainsFunc(l.Written, func(v fsapi.ContentVersion) bool {
+		return caused && a.ContentVersion() == v || mayBePartial && a.HasContent(int64(PartialContentVersion(v, a.Change)))
 	})
 }
 

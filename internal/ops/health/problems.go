@@ -184,8 +184,13 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 			w.Since.UTC().Format("2006-01-02 15:04:05 MST"), w.Reads, w.Writes, w.Syncs, w.Reason).
 			WithAdvice("Bring back the unreachable drives. The programs then continue by themselves."))
 	}
-	if u := n.Unsaved(); u.Failed != nil {
+	u := n.Unsaved()
+	if u.Failed != nil {
 		out = append(out, unsavedProblem(&u, failure != nil))
+	}
+	if losses := u.Losses(); losses != "" {
+		out = append(out, problem.New("writes_lost", problem.Critical, "", "%s", losses).
+			WithAdvice("Start or reconnect the client that wrote them, which then sends them again. Otherwise write these files again, or delete them."))
 	}
 	others, err := n.Others(ctx)
 	return withoutEchoes(leader.FoldGroups(slices.Concat(out, others, n.Groups.Problems(ctx)))), err

@@ -13,6 +13,9 @@ type Unsaved struct {
 	Batches uint64   // of metadata changes, where those are in a bucket
 	Failed  error    // of the last attempt to store one of the files; nil: none failed
 	Why     error    // everything that blocks saving; nil: it is in progress
+
+	LostFiles int      // files that already lack writes, which no waiting brings back
+	LostPaths []string // some of them
 }
 
 // Nothing reports whether everything is saved.
@@ -22,17 +25,30 @@ func (u *Unsaved) Nothing() bool { return u.Files == 0 && u.Batches == 0 }
 func (u *Unsaved) String() string {
 	var parts []string
 	if u.Files > 0 {
-		names := strings.Join(u.Paths, ", ")
-		if more := u.Files - len(u.Paths); more > 0 && names != "" {
-			names += fmt.Sprintf(" and %d more", more)
-		}
-		if names != "" {
-			names = " (" + names + ")"
-		}
-		parts = append(parts, fmt.Sprintf("%d bytes of %d files%s", u.Bytes, u.Files, names))
+		parts = append(parts, fmt.Sprintf("%d bytes of %d files%s", u.Bytes, u.Files, someOf(u.Paths, u.Files)))
 	}
 	if u.Batches > 0 {
 		parts = append(parts, fmt.Sprintf("%d batches of metadata changes", u.Batches))
 	}
 	return strings.Join(parts, " and ")
+}
+
+// Losses describes the files that lack writes, or returns "" if there are none.
+func (u *Unsaved) Losses() string {
+	if u.LostFiles == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%d files%s lack writes that a client had left on a node that is gone", u.LostFiles, someOf(u.LostPaths, u.LostFiles))
+}
+
+// someOf formats some paths of total files: " (/a, /b and 3 more)".
+func someOf(paths []string, total int) string {
+	if len(paths) == 0 {
+		return ""
+	}
+	names := strings.Join(paths, ", ")
+	if more := total - len(paths); more > 0 {
+		names += fmt.Sprintf(" and %d more", more)
+	}
+	return " (" + names + ")"
 }

@@ -71,7 +71,9 @@ type writeback struct {
 	queue        *flushQueue
 	groupCommit  groupCommit
 	offloads     offloadTable
-	fencedLogged atomic.Bool // the loss of leadership has been logged
+	windows      closeWindows
+	pathOf       func(fsapi.Ino) (string, error) // for the log
+	fencedLogged atomic.Bool                     // the loss of leadership has been logged
 }
 
 // admission checks writes against quotas and free space before they are buffered.
@@ -111,7 +113,8 @@ func (fs *FS) initComponents(o Options) {
 	fs.inherited.volume, fs.inherited.names = v, &fs.names
 	w := &fs.writeback
 	w.volume, w.names, w.inherited, w.budget = v, &fs.names, &fs.inherited, o.Budget
-	w.pages.budget = o.Budget
+	w.pages.budget, w.windows.v = o.Budget, v
+	w.pathOf = func(ino fsapi.Ino) (string, error) { return vfs.PathOf(v.ctx, fs, ino) }
 	w.queue = newFlushQueue(o.FlushAge, fs.now, o.Budget, &v.dirty)
 	l := &fs.admission
 	l.volume, l.names, l.inherited, l.writeback, l.reclaimer = v, &fs.names, &fs.inherited, w, &fs.reclaimer

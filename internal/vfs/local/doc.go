@@ -26,6 +26,8 @@
 // Concurrent fsyncs of small files use group commit: one caller flushes all their data in one batch and syncs the log,
 // while the next group forms. The waiting callers hold no lock.
 //
+// A close waits like an fsync unless write-back is expected to store the file within seconds: see closewait.go.
+//
 // # Directory leases
 //
 // A remote mount may acknowledge changes to the inodes that it has created, and send them later. Any other caller
@@ -56,7 +58,7 @@
 //	volume.gate
 //	admission.commitMu
 //	node.ns                 several: by inode number, or TryLock
-//	LockTable.mu
+//	LockTable.mu, closeWindow.mu
 //	node.mu                 of a file before that of its clone: see stable.go
 //	cacheShard.mu, Budget.mu, dirtySet.mu, the mutexes of the dirty queue and of the delegations
 //
@@ -70,5 +72,6 @@
 // New starts Options.Flushers flushers, which take nodes from the dirty queue; a ticker, which wakes them when a node
 // is due; the janitor, which reclaims storage, expires the trash and applies automatic retention; and one that counts
 // usage for quotas while the stored counters are incomplete. A flusher starts one more goroutine for each full batch of
-// a large file, at most one per file at a time. Close waits for all of them.
+// a large file, at most one per file at a time. Each storage policy has one while closed files are not stored, and each
+// warning about a file has one. Close waits for all of them.
 package local

@@ -69,7 +69,10 @@ func (wb *writeback) fetchStaged(n *node, last uint64, store func(*node) error) 
 	}
 	defer release()
 	if err := wb.budget.overLimitError(); err != nil {
-		return wb.recordError(n, err)
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		wb.recordErrorLocked(n, err) // not recordError: another file's fsapi.Stale must not discard this one
+		return err
 	}
 	if err := wb.fetchWrites(n, writes); err != nil {
 		return err
@@ -95,6 +98,9 @@ func (wb *writeback) fetchWrites(n *node, writes []stagedWrite) error {
 	_ = all.Wait() // see errs
 	for i := 0; i < len(writes) && data[i] != nil; i++ {
 		if err := wb.applyFetched(n, writes[i].seq, data[i], errs[i]); err != nil {
+			if errors.Is(err, fsapi.Lost) { // caches may have the size that the dropped writes gave it
+				wb.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: n.ino, Type: fsapi.TypeRegular, Len: -1})
+			}
 			return err
 		}
 		data[i] = nil // it was copied

@@ -31,6 +31,9 @@ type file struct {
 	closed     atomic.Bool
 	gaveUpAt   atomic.Int64 // when a read last stopped waiting for storage, in nanoseconds since 1970
 
+	// safeChange is the change counter at the open or the last successful Flush. A close does not wait for changes up to it.
+	safeChange atomic.Uint64
+
 	flocked atomic.Bool // an flock may have been taken through it
 
 	version versionGuard
@@ -55,6 +58,7 @@ func (fs *FS) openLocked(c *fsapi.Cred, n *node, flags vfs.OpenFlags) *file {
 	f := &file{fs: fs, n: n, cred: *c, flags: flags}
 	f.cred.Call = fsapi.Call{Session: c.Call.Session} // operations on the handle have their own call numbers
 	f.countOpenLocked(1)
+	f.safeChange.Store(n.in.Change)
 	if n.flushErr != nil {
 		f.seenErrSeq.Store(n.flushErr.seq)
 	}
@@ -118,8 +122,11 @@ func (fs *FS) truncateOnOpen(ctx context.Context, f *file, d fsapi.WriteSeq) err
 	err := fs.truncate(ctx, f.credFor(d), f.n, &f.version, 0, true)
 	if err != nil {
 		_ = f.Close()
+		return err
 	}
-	return err
+	// A shell closes a descriptor between the open and the first write. That must not make the empty file durable.
+	f.safeChange.Store(f.n.attr().Change)
+	return nil
 }
 
 // checkOpen checks type and permissions for an open. A file that a rename has just replaced can still be opened, but
@@ -319,6 +326,9 @@ func (f *file) writePart(ctx context.Context, c *fsapi.Cred, p []byte, off int64
 	}
 	before := n.in.ContentVersion()
 	stream := fs.writeback.writeLocked(n, p, off, vfs.WriteEnd(ctx), c.Door.Name, c.Call.Write.Timestamp(fs.now()))
+	if appendOff < 0 { // an append replaces nothing
+		n.supersedeLossLocked(off, off+int64(len(p)))
+	}
 	n.revalidateStableReadersLocked(before, off, unaffected)
 	n.recordAppliedLocked(c, appendOff)
 	n.mu.Unlock()
@@ -340,6 +350,7 @@ func (wb *writeback) writeLocked(n *node, p []byte, off, end int64, door string,
 		n.data = newDirtyData()
 	}
 	n.data.write(&wb.pages, p, off, end)
+	n.unclosedBytes += int64(len(p))
 	wb.recordWriteLocked(n, off+int64(len(p)), door, now)
 	if n.streaming || !streamsLocked(n, off, off+int64(len(p)), end) {
 		return false
@@ -394,6 +405,7 @@ func (fs *FS) tryTruncate(ctx context.Context, c *fsapi.Cred, n *node, g *versio
 		return vfs.ErrShareDenied
 	}
 	n.recordAppliedLocked(c, -1)
+	n.supersedeLossLocked(size, fsapi.MaxFileSize)
 	old := n.in.Size
 	if old == size && !touchTimes {
 		n.mu.Unlock()
@@ -421,11 +433,21 @@ func (fs *FS) tryTruncate(ctx context.Context, c *fsapi.Cred, n *node, g *versio
 }
 
 // Flush implements vfs.File.
-func (f *file) Flush(_ context.Context, owner vfs.LockOwner) error {
+func (f *file) Flush(ctx context.Context, owner vfs.LockOwner) error {
 	if err := f.checkUsable(0); err != nil {
 		return err
 	}
 	f.fs.locks.releaseOwner(f.n.ino, owner, false)
+	change := f.n.attr().Change
+	modified := f.flags&vfs.OpenWrite != 0 && change != f.safeChange.Load()
+	clientHasCopy := f.cred.Call.Session != 0
+	if !modified || clientHasCopy || f.fs.o.Outages == nil {
+		return f.takeWritebackError()
+	}
+	if err := f.fs.writeback.awaitClose(ctx, f.n); err != nil {
+		return err
+	}
+	f.safeChange.Store(change)
 	return f.takeWritebackError()
 }
 
@@ -463,6 +485,9 @@ func (f *file) Sync(ctx context.Context, _ bool) error {
 	}
 	if writebackErr := f.takeWritebackError(); err == nil {
 		err = writebackErr
+	}
+	if lost := f.n.takeLoss(); lost != nil { // also if it predates the handle
+		return lost
 	}
 	return err
 }

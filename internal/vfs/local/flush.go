@@ -33,10 +33,11 @@ const (
 // writebackError records the failed flushes of a file, like errseq_t in Linux.
 type writebackError struct {
 	seq     uint64 // counts errors
-	err     error  // the newest
+	err     error  // the newest; nil: it was a loss that has been superseded
 	delay   error  // why the data waits for storage, which no handle reports; nil: it does not
 	retryAt time.Time
 	backoff time.Duration
+	lost    *lostWrites // nil: the file has all that was written to it
 }
 
 // runFlusher is the loop of a write-back goroutine. Dirty data leaves memory only when its flush has committed, or it is truncated
@@ -485,6 +486,7 @@ type smallFileBatcher struct {
 	maxBytes int64
 	// preferSegments keeps batches of minSegmentBytes out of the journal, which is faster but writes them several times.
 	preferSegments bool
+	forceSegments  bool // keeps smaller ones out, too
 	// failed collects the failed batches with several files, or all failed ones if collectAll is set. Their errors are
 	// not recorded in the files. The caller handles them after the last flush, when no node.flushMu is held.
 	failed     []*flushBatch
@@ -574,7 +576,7 @@ func (b *smallFileBatcher) flush() {
 	}
 	b.seal()
 	mode := blob.Auto
-	if b.preferSegments && f.bytes >= minSegmentBytes {
+	if b.forceSegments || b.preferSegments && f.bytes >= minSegmentBytes {
 		mode = blob.Segment
 	}
 	run := func() error { return f.run(mode) }
@@ -663,6 +665,7 @@ func (wb *writeback) applyCommitLocked(l *inodeFlush, seq kv.Seq) {
 	n := l.n
 	l.dropStoredBlocksLocked(&wb.pages)
 	n.mergeCommittedLocked(l.committed, seq, false)
+	n.storedChange = max(n.storedChange, l.coveredChange)
 	n.extents.clear()
 	n.flushErr = n.flushErr.resetBackoff()
 	if n.dirtyAttrs&attrChange != 0 && len(n.flushes) == 0 && !n.hasDirtyDataLocked() {
@@ -753,7 +756,7 @@ func (wb *writeback) recordErrorLocked(n *node, err error) {
 	case wasDelayed && f.delay != nil: // it has been logged
 	case errors.Is(err, fsapi.Lost): // nothing is left to retry
 	case !errors.Is(err, fsapi.Fenced):
-		wb.o.Log.Warn("write-back failed; the data stays in memory and will be retried", "ino", n.ino, "retry", f.backoff, "err", err)
+		wb.warnAbout(n.ino, "write-back failed; the data stays in memory and will be retried", "retry", f.backoff, "err", err)
 	case wb.fencedLogged.CompareAndSwap(false, true):
 		wb.o.Log.Error("write-back has stopped: data that is not yet stored will be lost when this process exits", "err", err)
 	}
@@ -766,6 +769,7 @@ func (wb *writeback) recordErrorLocked(n *node, err error) {
 func (wb *writeback) discardLocked(n *node) {
 	n.dirtyAttrs = 0
 	n.truncateStagedLocked(0)
+	n.supersedeLossLocked(0, fsapi.MaxFileSize)
 	d := n.data
 	if d == nil {
 		return
@@ -858,6 +862,7 @@ func (fs *FS) Syncfs(ctx context.Context) error {
 		if err := detach(ctx, &fs.volume, fs.writeback.flushVolume); err != nil {
 			return err
 		}
+		fs.writeback.windows.reset() // people sync before they unplug a disk or a cable
 		if err := fs.o.Meta.Sync(ctx); err != nil || pol.Ack != policy.AckRemote {
 			return err
 		}

@@ -39,6 +39,8 @@ type inodeFlush struct {
 	attrMask    attrMask   // which fields of attr are stored; guarded by n.mu
 	attr        fsapi.Attr // as of when the batch was sealed
 	door        string     // for the change event
+	// coveredChange is a change counter whose dirty data is all in this or earlier flushes, or 0. Guarded by n.mu.
+	coveredChange uint64
 	// lastAppend is a session's last append if this flush may contain some of it, or nil.
 	lastAppend *replayableWrites
 	pieces     []flushPiece      // sorted within each call of collectLocked
@@ -85,7 +87,7 @@ const (
 func (f *inodeFlush) collectLocked(ps *pagePool, maxBytes int64) (pieces []flushPiece, res collectResult) {
 	d := f.n.data
 	if d == nil {
-		f.coveredSize = f.n.sizeBeforeStaged()
+		f.coveredSize, f.coveredChange = f.n.sizeBeforeStaged(), f.n.in.Change
 		return nil, collectedAll
 	}
 	f.coveredSize = 0
@@ -121,7 +123,7 @@ func (f *inodeFlush) collectLocked(ps *pagePool, maxBytes int64) (pieces []flush
 	f.blocks = append(f.blocks, blocks[:i]...)
 	f.pieces = append(f.pieces, s.out...)
 	if res == collectedAll {
-		f.coveredSize = f.n.sizeBeforeStaged()
+		f.coveredSize, f.coveredChange = f.n.sizeBeforeStaged(), f.n.in.Change
 	}
 	return s.out, res
 }
@@ -240,7 +242,7 @@ func (f *inodeFlush) redirtyTail(ps *pagePool, n int) {
 	nd := f.n
 	nd.mu.Lock()
 	defer nd.mu.Unlock()
-	f.coveredSize = 0
+	f.coveredSize, f.coveredChange = 0, 0
 	last := &f.pieces[len(f.pieces)-1]
 	from := last.off + int64(n)
 	kept := len(f.blocks)
@@ -366,6 +368,9 @@ func (f *flushBatch) run(mode blob.Mode) error {
 		}
 		seq, err = f.commitWithRetry(stored, mode)
 	}
+	if err == nil && (len(stored.Segments) > 0 || mode == blob.Segment || f.bytes > maxJournaledBytes) {
+		f.wb.windows.of(f.policy).noteStored(f, len(stored.Segments) > 0)
+	}
 	f.complete(seq, err)
 	return err
 }
@@ -374,6 +379,9 @@ func (f *flushBatch) run(mode blob.Mode) error {
 func (f *flushBatch) complete(seq kv.Seq, err error) {
 	f.err, f.blobs = err, nil // node.lastBatch must not keep the pages alive
 	f.wb.stats.countFlush(f)
+	if err != nil && fsapi.KindOf(err) != fsapi.Stale { // the deletion of its file is no failure
+		f.wb.windows.of(f.policy).noteFailure()
+	}
 	for _, l := range f.inodes {
 		f.wb.completeFlush(l, seq, err)
 	}

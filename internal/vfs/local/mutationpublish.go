@@ -120,6 +120,9 @@ func (m *mutation) installChanged(u *inodeUse, seq kv.Seq) {
 	if u.overwritten || u.madeCurrent {
 		n.versionSeq.Add(1)
 	}
+	if u.overwritten {
+		n.supersedeLossLocked(0, fsapi.MaxFileSize)
+	}
 	if u.atimeSet {
 		n.in.Atime, n.dirtyAttrs = in.Atime, n.dirtyAttrs&^attrAtime
 	}

@@ -37,7 +37,8 @@ type Options struct {
 	Budget        *Budget
 	MaxDirtyBytes int64 // bytes; DefaultMaxDirtyBytes
 
-	// Outages, if set, makes calls wait for unavailable storage instead of failing; volumes may share one.
+	// Outages, if set, makes calls wait for unavailable storage instead of failing, and closes too (see closewait.go).
+	// Volumes may share one.
 	Outages *Outages
 
 	FlushAge       time.Duration // age at which dirty data is written back; DefaultFlushAge

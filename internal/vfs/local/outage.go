@@ -34,6 +34,8 @@ const (
 type Outages struct {
 	// ReadWait is how long a read waits. Writes and syncs have no limit.
 	ReadWait time.Duration
+	// LogInterval is how often the store syncs the metadata log by itself. Closes wait while the log lags much more.
+	LogInterval time.Duration
 	// SyncBlocked, if set, returns an error with fsapi.CodeOutage while a sync with these copies cannot complete. The
 	// metadata log and uploads retry by themselves, so that such a sync blocks without failing. It must not block.
 	SyncBlocked func(copies []policy.Copy, ackRemote bool) error

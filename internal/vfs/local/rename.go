@@ -113,10 +113,13 @@ func (x *txOp) rename(dir *meta.Inode, name string, in, to *meta.Inode, toName s
 	if err := x.mayRename(dir, name, in, to, toName, victim, exchange); err != nil {
 		return err
 	}
-	if err := x.flushBeforeRename(dir, in, to, victim != nil && !exchange); err != nil {
+	if err := x.flushBeforeRename(dir, in, to, victim != nil); err != nil {
 		return err
 	}
 	if exchange {
+		if err := x.flushBeforeRename(to, victim, dir, true); err != nil { // each replaces the other
+			return err
+		}
 		return x.exchange(dir, name, in, to, toName, victim)
 	}
 	return x.versions.rename(dir, name, in, to, toName, victim) // ends in renameEntry
@@ -148,8 +151,14 @@ func (x *txOp) mayRename(dir *meta.Inode, name string, in, to *meta.Inode, toNam
 }
 
 // flushBeforeRename requests a flush of a dirty file in two cases. If it replaces another, a crash must leave either the
-// old file or the new one with its data (durability, D2). If it moves under another quota, that must see its size.
+// old file or the new one with its data (durability, D2). If it moves under another quota, that must see its size. It
+// refuses to replace a file with one that has lost writes.
 func (x *txOp) flushBeforeRename(dir, in, to *meta.Inode, replaces bool) error {
+	if replaces {
+		if err := x.m.use(in.Ino).n.checkIntact(); err != nil {
+			return err
+		}
+	}
 	if !x.hasUncommittedData(in) {
 		return nil
 	}

@@ -29,6 +29,9 @@ type stagedWrite struct {
 	flushEnd   int64         // the file offset up to which flush stores it
 	triedEarly bool          // an early flush has begun at Off: see earlyflush.go
 	total      *atomic.Int64 // offloadTable.bytes, which counts N
+
+	version fsapi.ContentVersion // of the file after the write
+	byMount bool                 // see lostWrites
 }
 
 // maxStagedWrites limits the staged writes of a file, because every read and write scans them.
@@ -156,9 +159,14 @@ func (fs *FS) tryStageWrite(ctx context.Context, c *fsapi.Cred, n *node, g *vers
 	}
 	all := &fs.writeback.offloads
 	all.bytes.Add(p.N)
-	n.staged = append(n.staged, stagedWrite{StagedWrite: p, seq: all.lastSeq.Add(1), sizeBefore: n.in.Size, total: &all.bytes})
+	w := stagedWrite{StagedWrite: p, seq: all.lastSeq.Add(1), sizeBefore: n.in.Size, total: &all.bytes, byMount: c.Door.Role == fsapi.RoleMount}
+	n.staged = append(n.staged, w)
 	before := n.in.ContentVersion()
 	fs.writeback.recordWriteLocked(n, p.End(), c.Door.Name, c.Call.Write.Timestamp(fs.now()))
+	n.staged[len(n.staged)-1].version = n.in.ContentVersion()
+	if !appends {
+		n.supersedeLossLocked(p.Off, p.End())
+	}
 	n.revalidateStableReadersLocked(before, p.Off, nil)
 	n.recordAppliedLocked(c, appendOff)
 	if !appends && (c.Door.Role == fsapi.RoleRequest || c.Door.Role == fsapi.RoleVersionOwner) {
@@ -241,24 +249,4 @@ func (n *node) completeStagedLocked(l *inodeFlush, stored bool) {
 		}
 	}
 	l.staged = nil
-}
-
-// dropLostWritesLocked discards unsynced staged writes after their machine, and so their writer, was lost. The file
-// reverts to its earlier content or size there, and its handles report the error (fsync hides no loss, D6). REQUIRES n.mu.
-func (wb *writeback) dropLostWritesLocked(n *node, err error) {
-	lost := n.stagedIn(0, fsapi.MaxFileSize)
-	wb.o.Log.Warn("lost writes to a file: they were made on a machine that is gone, and were not synced", "ino", n.ino, "from", lost[0].Off, "size", n.in.Size)
-	if lost[len(lost)-1].End() == n.in.Size {
-		size := max(lost[0].Off, min(n.committedSize, n.truncatedAt()))
-		if n.data != nil {
-			for _, r := range n.data.ranges(0, n.in.Size) {
-				size = max(size, r.end)
-			}
-		}
-		n.in.Size = min(n.in.Size, size)
-		n.dirtyAttrs |= attrSize
-	}
-	n.truncateStagedLocked(0)
-	n.bumpChangeCounterLocked()
-	wb.recordErrorLocked(n, err)
 }

@@ -3,6 +3,7 @@ package local
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -15,9 +16,12 @@ type Unsaved struct {
 	Bytes int64    // of their data in memory
 	Paths []string // some of them, those with the most data first
 	Err   error    // the last write-back error of one of them, or nil
+
+	LostFiles int      // files that already lack writes of a mount: see lostWrites
+	LostPaths []string // some of them
 }
 
-// FindUnsaved scans the cached inodes. It resolves at most limit paths, and none if the volume is closed. It waits for
+// FindUnsaved scans the cached inodes. It resolves at most limit paths of each kind, and none if the volume is closed. It waits for
 // no drive.
 func FindUnsaved(ctx context.Context, fs *FS, limit int) Unsaved {
 	type file struct {
@@ -27,16 +31,20 @@ func FindUnsaved(ctx context.Context, fs *FS, limit int) Unsaved {
 	var (
 		u     Unsaved
 		files []file
+		lost  []fsapi.Ino
 	)
 	for _, n := range fs.names.nodes.pinReferenced() {
 		n.mu.RLock()
 		if !n.gone && (n.dirtyLocked() || len(n.flushes) > 0) {
 			f := file{ino: n.ino, bytes: n.dirtyBytesLocked()}
-			if n.flushErr != nil {
-				u.Err = cmp.Or(u.Err, n.flushErr.delay, n.flushErr.err)
+			if e := n.flushErr; e != nil && (e.delay != nil || !errors.Is(e.err, fsapi.Lost)) { // a loss blocks nothing
+				u.Err = cmp.Or(u.Err, e.delay, e.err)
 			}
 			u.Bytes += f.bytes
 			files = append(files, f)
+		}
+		if l := n.lossLocked(); l != nil && l.byMount && n.in.Nlink > 0 {
+			lost = append(lost, n.ino)
 		}
 		n.mu.RUnlock()
 		n.unpin()
@@ -48,6 +56,13 @@ func FindUnsaved(ctx context.Context, fs *FS, limit int) Unsaved {
 	for _, f := range files[:min(limit, len(files))] {
 		if path, err := vfs.PathOf(ctx, fs, f.ino); err == nil { // else it has no name any more
 			u.Paths = append(u.Paths, path)
+		}
+	}
+	u.LostFiles = len(lost)
+	slices.Sort(lost)
+	for _, ino := range lost[:min(limit, len(lost))] {
+		if path, err := vfs.PathOf(ctx, fs, ino); err == nil {
+			u.LostPaths = append(u.LostPaths, path)
 		}
 	}
 	return u

@@ -98,7 +98,7 @@ func (f *File) awaitReports() {
 
 // fileCache keeps files open between calls, since NFSv3 has no OPEN or CLOSE. It is safe for concurrent use.
 //
-// A volume reports lost writes only to the handle that wrote them. The cache therefore never evicts a dirty
+// A volume may report lost writes only to the handle that wrote them. The cache therefore never evicts a dirty
 // file: it stays open until a sync has either succeeded or changed the write verifier (N2).
 type fileCache struct {
 	onLostWrites func(error) // called when unstable writes are lost
@@ -182,7 +182,7 @@ func (fs *fileCache) unsynced(n Inode) (list []*File) {
 }
 
 // commit makes all writes to n durable. It syncs every handle that has written, because only that handle
-// learns of a loss. When commit returns, the write verifier reflects any such loss.
+// is sure to learn of a loss. When commit returns, the write verifier reflects any such loss.
 func (fs *fileCache) commit(ctx context.Context, n Inode, open func() (vfs.File, error)) error {
 	list := fs.unsynced(n)
 	if len(list) == 0 {
@@ -191,7 +191,12 @@ func (fs *fileCache) commit(ctx context.Context, n Inode, open func() (vfs.File,
 			return err
 		}
 		defer func() { _ = f.Close() }()
-		return f.Sync(ctx, false)
+		err = f.Sync(ctx, false)
+		if errors.Is(err, fsapi.Lost) { // the writes went through another node, and the client may still have them
+			fs.onLostWrites(err)
+			return f.Sync(ctx, false)
+		}
+		return err
 	}
 	var errs []error
 	for _, f := range list {

@@ -44,3 +44,23 @@ func TestLossChangesVerifier(t *testing.T) {
 		t.Errorf("after a loss: %v, and the verifier is %#x, which was %#x", err, l.Verifier(), was)
 	}
 }
+
+// lostOnce is a file whose first Sync reports a loss.
+type lostOnce struct{ unsynced }
+
+func (f *lostOnce) Sync(context.Context, bool) (err error) {
+	err, f.err = f.err, nil
+	return err
+}
+
+func (*lostOnce) Close() error { return nil }
+
+// A client that wrote through another node must be told to resend, and not get an I/O error.
+func TestCommitOfWritesLostElsewhere(t *testing.T) {
+	changes := 0
+	fs := &fileCache{onLostWrites: func(error) { changes++ }}
+	err := fs.commit(t.Context(), Inode{}, func() (vfs.File, error) { return &lostOnce{unsynced{err: fsapi.Lost}}, nil })
+	if err != nil || changes != 1 {
+		t.Errorf("COMMIT says %v, and the verifier changed %d times", err, changes)
+	}
+}

@@ -1,0 +1,147 @@
+package local
+
+import (
+	"context"
+	"slices"
+
+	"github.com/strakefs/strake/internal/core/policy"
+)
+
+// Programs such as mv delete their source once close(2) has succeeded, so a closed file may be only in memory for no more
+// than seconds (D33). A sync at each close would make small files many times slower. A close therefore returns at once
+// while a closeWindow expects write-back to store the file in time, and otherwise waits as fsync does.
+
+// awaitClose returns when a modified file is durable, or is expected to be within seconds. It waits out an outage until ctx
+// ends. The caller holds no lock.
+func (wb *writeback) awaitClose(ctx context.Context, n *node) error {
+	c, atRisk := wb.noteClose(n)
+	if !atRisk {
+		return nil
+	}
+	pol, err := wb.inherited.policyOf(ctx, n)
+	if err != nil {
+		return err
+	}
+	if pol.Ack == policy.AckAsync { // not even fsync waits for scratch data
+		return nil
+	}
+	w := wb.windows.of(pol)
+	step := wb.chooseCloseStep(w, c, pol)
+	if step == closeAtOnce {
+		return nil
+	}
+	// Without the ack class: a copy in a bucket is not needed to survive a crash.
+	err = awaitSync(ctx, wb.volume, &policy.Policy{Copies: pol.Copies}, func(ctx context.Context) error {
+		if step == closeAfterTest {
+			step = closeAfterSync // if the drives are unavailable, the journal may still take the file
+			if err := wb.testDrives(ctx, n); err != nil {
+				return err
+			}
+		}
+		if step == closeAfterSync {
+			if err := flushInterruptibly(ctx, wb, n); err != nil {
+				return err
+			}
+		}
+		return wb.o.Meta.Sync(ctx)
+	})
+	if err != nil {
+		w.noteFailure()
+		return err
+	}
+	w.noteSynced()
+	return nil
+}
+
+// noteClose returns the state of n at a close, and whether a crash could lose any of it.
+func (wb *writeback) noteClose(n *node) (c closedFile, atRisk bool) {
+	n.mu.Lock()
+	c = closedFile{n: n, change: n.in.Change, bytes: min(n.unclosedBytes, n.dirtyBytesLocked()), at: wb.now()}
+	if n.in.Size <= int64(wb.o.MaxInlineBytes) { // it goes into the metadata
+		c.bytes = 0
+	}
+	n.unclosedBytes = 0
+	unlinked, uncommitted, seq := n.in.Nlink == 0, n.hasUncommittedDataLocked(), n.seq
+	n.mu.Unlock()
+	return c, !unlinked && (uncommitted || !wb.o.Meta.IsDurable(seq))
+}
+
+func (wb *writeback) chooseCloseStep(w *closeWindow, c closedFile, pol *effectivePolicy) closeStep {
+	if blocked := wb.o.Outages.SyncBlocked; blocked != nil && blocked(pol.Copies, false) != nil {
+		return closeAfterSync
+	}
+	if c.n.awaitsRetry() { // the next attempt may be half a minute away
+		return closeAfterSync
+	}
+	journalBytes := int64(maxJournaledBytes)
+	if wb.o.IsLocal != nil && wb.o.IsLocal(pol.Copies) {
+		journalBytes = minSegmentBytes - 1
+	}
+	step, watch := w.admit(c, journalBytes)
+	if watch && !wb.closed.Load() {
+		wb.tasks.Go(func() { wb.storeClosedFiles(w) })
+	}
+	return step
+}
+
+// awaitsRetry reports whether the last write-back of n has failed.
+func (n *node) awaitsRetry() bool {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+	return n.flushErr != nil && n.flushErr.backoff > 0
+}
+
+// testDrives tries to store a small file in a segment, as a large one is anyway. The file's window learns the outcome. It
+// fails only if ctx ends.
+func (wb *writeback) testDrives(ctx context.Context, n *node) error {
+	n.pin()
+	return detach(ctx, wb.volume, func() error {
+		defer n.unpin()
+		b := smallFileBatcher{wb: wb, maxBytes: maxSharedBatchBytes, forceSegments: true, collectAll: true}
+		b.addForSync(n)
+		b.flush()
+		return nil
+	})
+}
+
+// storeClosedFiles stores the files of a window when it is full, or when the flushers have not done so in time: those may all
+// be waiting for the drives of another policy. It returns when the window is empty.
+func (wb *writeback) storeClosedFiles(w *closeWindow) {
+	for {
+		age, full := wb.o.FlushAge+closeSlack/2, false
+		select {
+		case <-wb.o.Clock.After(closeSlack / 2):
+		case <-w.hurry:
+			age, full = 0, true
+		case <-wb.stop:
+			return
+		}
+		due, more := w.takeDue(age)
+		if !more {
+			return
+		}
+		for group := range slices.Chunk(due, maxFlushGroup) {
+			wb.flushClosedFiles(group, full)
+		}
+	}
+}
+
+// flushClosedFiles makes one attempt to store files, which stay on the flush queue.
+func (wb *writeback) flushClosedFiles(files []closedFile, preferSegments bool) {
+	b := smallFileBatcher{wb: wb, maxBytes: maxSharedBatchBytes, preferSegments: preferSegments, collectAll: true}
+	for _, c := range files {
+		c.n.pin()
+		if !c.isStored() {
+			b.addForSync(c.n)
+		}
+	}
+	b.flush()
+	tried := map[*node]bool{}
+	for _, c := range files {
+		if !c.isStored() && !tried[c.n] { // it is large, or the batch has failed: alone, it may fit into the journal
+			tried[c.n] = true
+			_ = wb.flushNode(c.n) // the error is recorded in the node
+		}
+		c.n.unpin()
+	}
+}

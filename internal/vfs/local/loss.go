@@ -1,0 +1,119 @@
+package local
+
+import (
+	"fmt"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+// lostWrites records that a file lacks bytes which were written to it. It fails the next fsync by any handle and every rename
+// over another file, and FindUnsaved lists it (D6). It ends when the bytes are written again, as by a client that returns,
+// or are truncated or deleted. Until then it pins its node. Guarded by node.mu.
+//
+// Only staged writes are ever given up. Data in this process's memory stays there until it is stored.
+type lostWrites struct {
+	ranges   []byteRange
+	err      error // of kind fsapi.Lost
+	reported bool  // by an fsync
+	byMount  bool  // else an upload wrote them, whose client was told of no success
+}
+
+// lossLocked returns n's lost writes, or nil. REQUIRES n.mu.
+func (n *node) lossLocked() *lostWrites {
+	if n.flushErr == nil {
+		return nil
+	}
+	return n.flushErr.lost
+}
+
+// dropLostWritesLocked discards the staged writes of a session that has ended, and whose node no longer has them. The file
+// reverts to its earlier content or size there. REQUIRES n.mu.
+func (wb *writeback) dropLostWritesLocked(n *node, err error) {
+	first, lost := n.staged[0], n.stagedIn(0, fsapi.MaxFileSize)
+	if lost[len(lost)-1].End() == n.in.Size {
+		size := max(lost[0].Off, min(n.committedSize, n.truncatedAt()))
+		if n.data != nil {
+			for _, r := range n.data.ranges(0, n.in.Size) {
+				size = max(size, r.end)
+			}
+		}
+		n.in.Size = min(n.in.Size, size)
+		n.dirtyAttrs |= attrSize
+	}
+	n.truncateStagedLocked(0)
+
+	// Like a partial flush, this is content that no caller has seen (N2 in counter.go). Its version lets the writer's
+	// vfs.Lineage recognize the file, and replay the writes in place.
+	n.in.Change = nextPartialCounter(n.in.Change)
+	n.in.SetContentVersion(vfs.PartialContentVersion(first.version, n.in.Change))
+	n.dirtyAttrs |= attrChange | attrMtime
+
+	wb.recordErrorLocked(n, err)
+	if n.flushErr.lost == nil {
+		n.flushErr.lost = &lostWrites{}
+		n.pin()
+	}
+	l := n.flushErr.lost
+	l.err, l.reported, l.byMount = err, false, l.byMount || first.byMount
+	for i := range lost {
+		l.ranges = appendRange(l.ranges, byteRange{lost[i].Off, lost[i].End()})
+	}
+	wb.warnAbout(n.ino, "a file lacks writes that were staged on a node that is gone; their client sends them again if it returns", "from", lost[0].Off, "err", err)
+}
+
+// supersedeLossLocked records that [off, end) has been written or truncated, so that lost bytes there no longer matter.
+// REQUIRES n.mu.
+func (n *node) supersedeLossLocked(off, end int64) {
+	l := n.lossLocked()
+	if l == nil {
+		return
+	}
+	l.ranges = subtractPieces(l.ranges, []vfs.StagedRange{{Off: off, N: end - off}})
+	if len(l.ranges) > 0 {
+		return
+	}
+	if fsapi.KindOf(n.flushErr.err) == fsapi.Lost { // the fsync that ends a replay must succeed
+		n.flushErr.err = nil
+	}
+	n.flushErr.lost = nil
+	n.unpin()
+}
+
+// takeLoss returns the error of lost writes that no fsync has reported yet.
+func (n *node) takeLoss() error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	l := n.lossLocked()
+	if l == nil || l.reported {
+		return nil
+	}
+	l.reported = true
+	return l.err
+}
+
+// checkIntact returns fsapi.Lost if n lacks writes, and so must not replace another file. n may be nil.
+func (n *node) checkIntact() error {
+	if n == nil {
+		return nil
+	}
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+	if l := n.lossLocked(); l != nil {
+		return fmt.Errorf("%q is incomplete, and replaces no other file until it is written again: %w", n.in.Name, l.err)
+	}
+	return nil
+}
+
+// warnAbout logs a warning with the path of a file. It finds the path in the background, so the caller may hold any lock.
+func (wb *writeback) warnAbout(ino fsapi.Ino, msg string, args ...any) {
+	warn := func() {
+		path, _ := wb.pathOf(ino) // empty if the file has no name
+		wb.o.Log.With("path", path, "ino", ino).Warn(msg, args...)
+	}
+	if wb.closed.Load() { // no task may start, and pathOf fails without taking a lock
+		warn()
+		return
+	}
+	wb.tasks.Go(warn)
+}

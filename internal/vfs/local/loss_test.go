@@ -1,0 +1,73 @@
+package local_test
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/local"
+)
+
+// loseTail has a mount write and close the file "new", and loses the second of its two writes.
+func (r *rig) loseTail() (fsapi.Ino, vfs.Lineage) {
+	f := r.create("new")
+	lineage := vfs.Lineage{Base: vfs.VersionOf(new(r.path("/new")))}
+	mount := *fsapi.Root
+	mount.Door = fsapi.ParseDoor("fuse")
+	for i, a := range []*away{{data: []byte("head")}, {data: []byte("tail"), lost: fsapi.Errorf(fsapi.Lost, "it is gone")}} {
+		_, _, err := r.fs.StageWrite(r.ctx, &mount, f.Ino(), false, vfs.StagedWrite{Off: int64(4 * i), N: 4, Bytes: a})
+		r.ok(err)
+		attr := r.path("/new")
+		lineage.Written, lineage.Change = append(lineage.Written, attr.ContentVersion()), attr.Change
+	}
+	r.ok(f.Close())
+	r.ok(r.fs.FlushAll())
+	return f.Ino(), lineage
+}
+
+func (r *rig) wantsLost(paths ...string) {
+	r.Helper()
+	if u := local.FindUnsaved(r.ctx, r.fs, 5); !slices.Equal(u.LostPaths, paths) || u.LostFiles != len(paths) || u.Err != nil {
+		r.Errorf("unsaved: %+v, want the losses %q", u, paths)
+	}
+}
+
+func TestLossIsReportedAfterClose(t *testing.T) {
+	r := newRig(t, rigOptions{options: idle})
+	r.ok(r.create("good").Close())
+	ino, _ := r.loseTail()
+	f, err := r.fs.Open(r.ctx, fsapi.Root, ino, vfs.OpenRead)
+	r.ok(err)
+	r.fails(fsapi.Lost, f.Sync(r.ctx, false))
+	r.ok(f.Sync(r.ctx, false))
+	r.ok(f.Close())
+	rename := func(from, to string, flags vfs.RenameFlags) error {
+		return r.fs.Rename(r.ctx, fsapi.Root, fsapi.RootIno, from, fsapi.RootIno, to, flags)
+	}
+	r.fails(fsapi.Lost, rename("new", "good", 0))
+	r.fails(fsapi.Lost, rename("good", "new", vfs.RenameExchange))
+	r.ok(rename("new", "aside", 0))
+	r.wantsLost("/aside")
+	r.ok(r.fs.Unlink(r.ctx, fsapi.Root, fsapi.RootIno, "aside"))
+	r.wantsLost()
+}
+
+func TestLateReplayEndsALoss(t *testing.T) {
+	r := newRig(t, rigOptions{options: idle})
+	ino, lineage := r.loseTail()
+	if a := r.path("/new"); !lineage.Includes(&a) || slices.Contains(lineage.Written, a.ContentVersion()) {
+		t.Errorf("%+v is no partial version of %+v", vfs.VersionOf(&a), lineage)
+	}
+	f, err := r.fs.Open(r.ctx, fsapi.Root, ino, rw)
+	r.ok(err)
+	r.write(f, []byte("headta"), 0)
+	if lineage.Includes(new(r.path("/new"))) {
+		t.Error("the lineage includes a later write")
+	}
+	r.wantsLost("/new")
+	r.write(f, []byte("il"), 6)
+	r.ok(f.Sync(r.ctx, false))
+	r.wantsLost()
+	r.ok(f.Close())
+}
