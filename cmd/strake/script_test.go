@@ -94,6 +94,7 @@ func TestScripts(t *testing.T) {
 			if os.Getenv("STRAKE_BIN_SHIPPED") != "" && !strings.HasSuffix(e.WorkDir, "-passwordcost") {
 				e.Setenv("PATH", filepath.Dir(os.Getenv("STRAKE_BIN"))+string(filepath.ListSeparator)+e.Getenv("PATH"))
 			}
+			e.Setenv("STRAKE_MACHINE_SYNC", "off") // a sync elsewhere on the machine must not reach these servers
 			e.Setenv("GOGC", os.Getenv("GOGC"))
 			e.Setenv("STRAKE_DATA", filepath.Join(dir, "d"))
 			e.Defer(func() { unmount(filepath.Join(e.WorkDir, "mnt")) })

@@ -21,13 +21,15 @@ var allowedGlobals = map[string]string{
 	"internal/backend/drive/device.system":  "the disks are of the machine; on macOS it remembers the slow answers of diskutil",
 	"internal/backend/drive/dir.quotaUsers": "a directory is of the machine, whichever store or node of the process opens it",
 	"internal/core/osfs.createFor":          "like the umask, it applies to every file that the process creates",
+	"internal/door/localmount.process":      "sync(2) reaches the process once, whichever server, group or client in it has mounted",
 	"test/servers.given":                    "ports are of the process, whichever test asks for one",
 }
 
 // allowedInits are init functions that may stay, with the reason.
 var allowedInits = map[string]string{
-	"cmd/strake/wrongclock.go": "only builds for tests have it, and it must replace the clock before anything reads it",
-	"internal/daemon/light.go": "only builds for tests have it",
+	"cmd/strake/wrongclock.go":     "only builds for tests have it, and it must replace the clock before anything reads it",
+	"internal/door/fuse/helper.go": "every program that mounts, tests included, starts itself as a helper",
+	"internal/daemon/light.go":     "only builds for tests have it",
 }
 
 // state says which package variables change, or might, and which packages do

@@ -7,6 +7,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/door/fuse/mounts"
+	"github.com/strakefs/strake/internal/door/localmount"
 	"github.com/strakefs/strake/internal/store"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -29,6 +30,18 @@ func (s *server) localVolume(name string) (vfs.FS, string, error) {
 			r.Record().Group, name, shell.Inline("strake mount DIR --volume %s", name))
 	}
 	return s.store.Volumes.Volume(name)
+}
+
+// writeBackMounts implements local.Options.BeforeSnapshot. A snapshot without some pages is like the state after a
+// power cut, and better than none, so a stuck mount does not fail it.
+func (s *stack) writeBackMounts(ctx context.Context, id fsapi.VolumeID) {
+	v := s.store.Volumes.ByID(id)
+	if v == nil {
+		return
+	}
+	if err := localmount.WriteBackVolume(ctx, v.Name()); err != nil && ctx.Err() == nil {
+		s.store.Log.Warn("a snapshot may lack the latest changes of open files", "volume", v.Name(), "err", err)
+	}
 }
 
 // awaitsVoters reports whether this server will restart as a voter once enough nodes have joined. Mounts inside

@@ -112,6 +112,7 @@ func (s *stack) storeLeader() *store.Leader {
 }
 
 func (s *stack) configureVolume(ctx context.Context, o *local.Options) error {
+	o.BeforeSnapshot = func(ctx context.Context) { s.writeBackMounts(ctx, o.Volume) }
 	o.VirtualFiles = s.metrics.Files()
 	if s.term != nil {
 		o.StoreStaged, o.Locate = s.staging.Flush, s.staging.Locate

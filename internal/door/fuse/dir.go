@@ -13,8 +13,13 @@ import (
 // OpenDir implements fuse.RawFileSystem. The kernel caches the listing until the directory changes. Replying
 // ENOSYS would make the kernel stop sending OPENDIR, but it would then cache virtual directories too, and no
 // handle would keep a directory alive that is removed while open.
-func (r *raw) OpenDir(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+func (r *raw) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	h := &in.InHeader
+	if isSyncCommand(in) {
+		if st := r.serveBarrier(cancel, h); !st.Ok() {
+			return st
+		}
+	}
 	cred := r.creds.of(h)
 	if r.o.NoAtime || r.o.NoDirAtime || in.Flags&unix.O_NOATIME != 0 {
 		quiet := *cred

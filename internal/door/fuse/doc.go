@@ -30,6 +30,11 @@
 // Virtual inodes (fsapi.FirstVirtualIno) are neither cached nor mapped. The inodes of a snapshot never change,
 // and are cached until the snapshot is deleted.
 //
+// # The barrier
+//
+// Server.Sync makes everything durable that was written through the mount (D33). pageWriter gets the dirty pages
+// out of the kernel, with the processes of helper.go. HookSync lets sync(2) reach the barrier.
+//
 // # Goroutines
 //
 // The goroutines of fuseconn serve requests until the mount ends. Most requests are handled on the goroutine
@@ -42,6 +47,6 @@
 // # Locks
 //
 // The only locks held during calls of vfs or the kernel are dirHandle.mu, which serializes the readers of an
-// open directory, fileHandle.opening, raw.scanning and raw.syncing. invalidator.mu is taken before
-// negativeEntries.mu. raw.locks, renameLog.mu and table.mu are leaves.
+// open directory, fileHandle.opening, raw.scanning, raw.syncing and those of pageWriter. invalidator.mu is
+// taken before negativeEntries.mu. raw.locks, renameLog.mu and table.mu are leaves.
 package fuse

@@ -56,6 +56,10 @@ func (r *raw) openFlags(f uint32) vfs.OpenFlags {
 // Open implements fuse.RawFileSystem.
 func (r *raw) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	h := &in.InHeader
+	if r.pages.fromHelper(h) { // it neither reads nor writes, and must not disturb the cache
+		out.Fh, out.OpenFlags = helperHandle, fuse.FOPEN_DIRECT_IO|fuse.FOPEN_KEEP_CACHE|fuse.FOPEN_NOFLUSH
+		return fuse.OK
+	}
 	c := r.creds.of(h)
 	flags := r.openFlags(in.Flags) &^ vfs.OpenExcl
 	if err := r.mayWrite(flags); err != nil {
@@ -229,10 +233,13 @@ func (r *raw) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint
 	defer ctx.end()
 	n, err := file.WriteAt(ctx, data, int64(in.Offset))
 	err = cmp.Or(err, r.afterWrite(&in.InHeader, f, in.WriteFlags&fuse.WRITE_KILL_SUIDGID != 0))
+	if cached {
+		r.pages.noteWrite(f.ino, err)
+	}
 	if n < len(data) { // the kernel's pages have bytes that the file does not
 		r.inval.changed(fsapi.Change{Kind: fsapi.ChangeContent, Ino: f.ino, Off: int64(in.Offset), Len: int64(len(data))})
 	}
-	if err != nil && n == 0 {
+	if err != nil && (n == 0 || cached) { // the kernel would take a short write of cached pages for a success
 		return 0, r.status("write", &in.InHeader, err)
 	}
 	if appending {
@@ -300,16 +307,31 @@ func (f *fileHandle) handles(fn func(vfs.File) error) error {
 }
 
 // Flush implements fuse.RawFileSystem: close(2) of one descriptor.
-func (r *raw) Flush(_ <-chan struct{}, in *fuse.FlushIn) fuse.Status {
+func (r *raw) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
+	if in.Fh == helperHandle {
+		return fuse.OK
+	}
 	f := r.files.get(in.Fh)
 	if f == nil {
 		return fuse.EBADF
 	}
 	owner := r.owner(in.LockOwner)
 	r.flushed(f, in.LockOwner)
-	err := f.handles(func(v vfs.File) error { return v.Flush(r.uninterruptible(&in.InHeader), owner) })
+	ctx := r.uninterruptible(&in.InHeader)
+	if f.flags&vfs.OpenWrite != 0 { // its close waits while nothing can be stored (D33)
+		waiting := killable(r, cancel, &in.InHeader)
+		defer waiting.end()
+		ctx, waiting.closing = waiting, true
+	}
+	err := f.handles(func(v vfs.File) error { return v.Flush(ctx, owner) })
 	if f.flags&vfs.OpenWrite != 0 {
 		r.publish(&in.InHeader, 0)
+	}
+	if err == nil {
+		return fuse.Status(f.pageErrno.Swap(0))
+	}
+	if fsapi.KindOf(err) == fsapi.Interrupted { // many programs take EINTR from close(2) for a success
+		return fuse.EIO
 	}
 	return r.status("flush", &in.InHeader, err)
 }
@@ -319,6 +341,9 @@ const fsyncDataOnly = 1
 
 // Fsync implements fuse.RawFileSystem.
 func (r *raw) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
+	if in.Fh == helperHandle { // the kernel has written the pages, and one Syncfs will cover all files
+		return fuse.OK
+	}
 	f := r.files.get(in.Fh)
 	if f == nil {
 		return fuse.EBADF

@@ -23,6 +23,8 @@ type fileHandle struct {
 	use     *plain.Use // nil unless the file is eligible for passthrough
 
 	setID atomic.Bool // the kernel may have cached a mode of the file with set-ID bits
+	// pageErrno is the error of a write-back that the next close(2) must report, or 0: see pageWriter.fsyncFailed.
+	pageErrno atomic.Int32
 
 	locked      atomic.Bool // a lock was set through it
 	owners      []uint64    // lock owners that took byte-range locks through it and have not flushed it; guarded by raw.locks

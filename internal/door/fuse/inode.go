@@ -22,6 +22,9 @@ func (r *raw) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out 
 	if name == "." {
 		return r.lookupHandle(cancel, h, out)
 	}
+	if r.pages.isAlias(h, name) {
+		return r.pages.lookupAlias(cancel, h, name, out)
+	}
 	c := r.creds.of(h)
 	r.inval.history.noteName(ino(h), name)
 	a, err := r.fs.Lookup(r.interruptible(cancel, h), c, ino(h), name)

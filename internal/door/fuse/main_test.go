@@ -37,6 +37,9 @@ func TestMain(m *testing.M) {
 	if dir := os.Getenv(serveEnv); dir != "" {
 		os.Exit(serve(dir))
 	}
+	if path := os.Getenv(mapEnv); path != "" {
+		dirtyMapping(path)
+	}
 	os.Exit(posix.Main(m))
 }
 
@@ -45,6 +48,14 @@ func serve(dir string) int {
 	o := Options{
 		FS: model.New(model.Options{}), Dir: dir, AllowOther: true, Suid: true, Dev: true, Log: quiet(),
 		Writeback: os.Getenv(writebackEnv) != "",
+	}
+	if stuck := os.Getenv(stuckEnv); stuck != "" {
+		fs := newWatchedFS()
+		fs.onWrite = func(context.Context) error {
+			os.WriteFile(stuck, nil, 0o600)
+			select {}
+		}
+		o.FS = fs
 	}
 	if os.Getenv(ownerEnv) != "" {
 		o.AllowOther, o.Suid, o.Dev = false, false, false

@@ -25,6 +25,7 @@ type raw struct {
 	files    table[fileHandle]
 	dirs     table[dirHandle]
 	inval    *invalidator
+	pages    pageWriter
 	folded   *foldedNames
 	plain    *plain.Cache // nil if passthrough is disabled
 	versions cachedVersions

@@ -60,6 +60,7 @@ type killableCtx struct {
 	context.Context // from raw.uninterruptible
 	interrupted     <-chan struct{}
 	pid             uint32
+	closing         bool // the call is close(2), which abandonsClose also ends
 
 	mu    sync.Mutex
 	done  chan struct{} // nil until Done is called; guarded by mu
@@ -92,7 +93,7 @@ func (c *killableCtx) Err() error {
 }
 
 func (c *killableCtx) poll() {
-	over := c.Context.Err() != nil || chans.IsClosed(c.interrupted) && Dying(c.pid)
+	over := c.Context.Err() != nil || chans.IsClosed(c.interrupted) && Dying(c.pid) || c.closing && abandonsClose(c.pid)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
@@ -132,13 +133,36 @@ func Dying(pid uint32) bool {
 	if !ok || strings.HasPrefix(s["State"], "Z") || strings.HasPrefix(s["State"], "X") {
 		return true
 	}
-	signals := func(key string) uint64 {
-		set, _ := strconv.ParseUint(s[key], 16, 64) // 0 if the line is missing
-		return set
+	return deliverableSignals(s)&^signalSet(s["SigCgt"])&fatal != 0
+}
+
+// deliverableSignals returns the pending signals of a thread that it neither blocks nor ignores.
+func deliverableSignals(status map[string]string) uint64 {
+	pending := signalSet(status["SigPnd"]) | signalSet(status["ShdPnd"])
+	return pending &^ (signalSet(status["SigBlk"]) | signalSet(status["SigIgn"]))
+}
+
+func signalSet(hex string) uint64 {
+	set, _ := strconv.ParseUint(hex, 16, 64) // 0 if the line is missing
+	return set
+}
+
+// abandonsClose reports whether a thread should stop waiting in close(2). That is so if it was asked to end, even if it
+// catches the signal, as rsync does. It is also so if it exits with a failure, when the kernel sends no INTERRUPT.
+// A successful exit must wait, because of 'program >file && rm source'.
+func abandonsClose(pid uint32) bool {
+	const endRequests uint64 = 1<<(syscall.SIGINT-1) | 1<<(syscall.SIGTERM-1)
+	if status, _ := statusOf(pid); deliverableSignals(status)&endRequests != 0 {
+		return true
 	}
-	pending := signals("SigPnd") | signals("ShdPnd")
-	handled := signals("SigBlk") | signals("SigIgn") | signals("SigCgt")
-	return pending&^handled&fatal != 0
+	const flagsField, exitCodeField, firstField, pfExiting = 9, 52, 3, 4 // proc_pid_stat(5)
+	stat := procFile(pid, "stat")
+	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
+	if len(fields) <= exitCodeField-firstField {
+		return false
+	}
+	flags, _ := strconv.ParseUint(fields[flagsField-firstField], 10, 64)
+	return flags&pfExiting != 0 && fields[exitCodeField-firstField] != "0"
 }
 
 // Descends reports whether the thread pid belongs to process or to one of its descendants, which may have
@@ -158,14 +182,20 @@ func Descends(pid, process uint32) bool {
 	return false
 }
 
+// procFile returns the content of /proc/PID/NAME, or "" if it cannot be read.
+func procFile(pid uint32, name string) string {
+	b, _ := os.ReadFile("/proc/" + strconv.FormatUint(uint64(pid), 10) + "/" + name)
+	return string(b)
+}
+
 // statusOf parses /proc/PID/status. It returns false if the thread no longer exists.
 func statusOf(pid uint32) (map[string]string, bool) {
-	b, err := os.ReadFile("/proc/" + strconv.FormatUint(uint64(pid), 10) + "/status")
-	if err != nil {
+	text := procFile(pid, "status")
+	if text == "" {
 		return nil, false
 	}
 	s := map[string]string{}
-	for line := range strings.Lines(string(b)) {
+	for line := range strings.Lines(text) {
 		key, value, _ := strings.Cut(line, ":")
 		s[key] = strings.TrimSpace(value)
 	}

@@ -57,6 +57,9 @@ func (o *Options) capabilities() uint64 {
 	if o.PlainCache > 0 {
 		c |= fuse.CAP_PASSTHROUGH
 	}
+	if machineSyncEnabled() && !o.ReadOnly {
+		c |= fuseconn.CapSyncfs
+	}
 	return c
 }
 
@@ -90,6 +93,7 @@ func Mount(o Options) (*Server, error) {
 	}
 	r := &raw{o: o, fs: o.FS, log: o.Log, creds: creds{door: fsapi.ParseDoor(o.Door)}, aborted: make(chan struct{})}
 	s := &Server{r: r, served: make(chan struct{})}
+	r.pages.r, r.pages.running = r, make(chan struct{}, 1)
 	r.folded = &foldedNames{fs: o.FS, max: maxFolded}
 	s.at, s.hides = inspectMountPoint(o.Dir)
 	if err := s.mount(); err != nil {
@@ -141,12 +145,15 @@ func (s *Server) finishSetup() error {
 		return fsapi.Wrap(fsapi.IO, err, "first request to "+s.r.o.Dir)
 	}
 	s.r.dev.Store(st.Dev)
-	s.conn = strconv.FormatUint(uint64(unix.Minor(st.Dev)), 10)
+	s.conn = s.r.connection()
 	if err := setReadAhead(st.Dev, s.r.o.ReadAhead); err != nil {
 		s.r.log.Debug("read-ahead stays at the kernel's default", "dir", s.r.o.Dir, "err", err)
 	}
 	return nil
 }
+
+// connection returns the mount's name in fusectl, which is its minor device number.
+func (r *raw) connection() string { return strconv.FormatUint(uint64(unix.Minor(r.dev.Load())), 10) }
 
 // setReadAhead sets the kernel's read-ahead for a device to n bytes (Documentation/ABI/testing/sysfs-class-bdi).
 func setReadAhead(dev uint64, n int64) error {
@@ -178,9 +185,6 @@ func (s *Server) Done() <-chan struct{} { return s.served }
 
 // Settle waits until the kernel's caches reflect all changes that other doors made before the call.
 func (s *Server) Settle(ctx context.Context) error { return s.r.inval.settle(ctx) }
-
-// Sync makes the earlier writes through the mount durable.
-func (s *Server) Sync(ctx context.Context) error { return s.r.fs.Syncfs(ctx) }
 
 // freeWait is how long Free waits for programs that are about to close their files.
 const freeWait = 2 * time.Second
@@ -217,17 +221,29 @@ const abortTimeout = 10 * time.Second
 // Unmount ends the mount, and returns when all requests have finished. While files are open it retries until
 // ctx ends. It then detaches the mount and aborts the connection, so that programs get ENOTCONN. It returns
 // fsapi.Busy if even that does not end the connection, and may be called again.
+//
+// The kernel's dirty pages reach the FS first (D33), which the caller must then sync or close. If the FS refuses them
+// or stalls, Unmount ends the mount all the same, and returns fsapi.Lost.
 func (s *Server) Unmount(ctx context.Context) error {
 	s.unmount.Lock()
 	defer s.unmount.Unlock()
 	if s.gone {
 		return nil
 	}
-	if !s.detach(ctx) {
+	// A supervisor may kill this process while it waits for programs. If this fails, the pages get another chance below.
+	_ = s.r.pages.untilStalled(ctx, stallTimeout, s.r.pages.writeBack)
+	ended := s.detach(ctx)
+	var stalled error
+	if !ended {
+		stalled = s.writeBackBeforeAbort()
+	}
+	refused := s.r.pages.takeLoss() // before the abort, which also fails a helper that waits for a clean file
+	if !ended {
 		if err := s.abort(); err != nil {
-			return err
+			return errors.Join(stalled, refused, err)
 		}
 	}
+	s.r.pages.close()
 	s.unwatch()
 	s.r.folded.close()
 	if s.r.plain != nil {
@@ -236,7 +252,8 @@ func (s *Server) Unmount(ctx context.Context) error {
 	close(s.r.inval.stop)
 	<-s.r.inval.done
 	s.gone = true
-	return s.kernel.Close()
+	err := s.kernel.Close()
+	return errors.Join(stalled, refused, err)
 }
 
 // detach retries a normal unmount until the mount has ended, and returns false if ctx ends first.
@@ -285,27 +302,39 @@ func (s *Server) abort() error {
 	}
 }
 
-// abortConnection aborts a connection through fusectl, which it mounts temporarily if necessary.
+// abortConnection aborts a connection through fusectl.
 func abortConnection(name string) error {
-	file := func(at string) string { return filepath.Join(at, name, "abort") }
-	err := os.WriteFile(file("/sys/fs/fuse/connections"), []byte("1"), 0)
-	if err == nil || !errors.Is(err, unix.ENOENT) || os.Geteuid() != 0 {
-		return err
+	f, err := openAbortFile(name)
+	if errors.Is(err, unix.ENOENT) && os.Geteuid() == 0 { // it has ended
+		return nil
 	}
-	at, err := os.MkdirTemp("", "strake-fusectl")
 	if err != nil {
 		return err
 	}
+	defer f.Close()
+	_, err = f.WriteString("1")
+	return err
+}
+
+// openAbortFile opens the file of fusectl that aborts a connection. It mounts fusectl temporarily if necessary.
+func openAbortFile(name string) (*os.File, error) {
+	open := func(at string) (*os.File, error) {
+		return os.OpenFile(filepath.Join(at, name, "abort"), os.O_WRONLY, 0)
+	}
+	f, err := open("/sys/fs/fuse/connections")
+	if !errors.Is(err, unix.ENOENT) || os.Geteuid() != 0 {
+		return f, err
+	}
+	at, err := os.MkdirTemp("", "strake-fusectl")
+	if err != nil {
+		return nil, err
+	}
 	defer func() { _ = os.Remove(at) }()
 	if err := unix.Mount("none", at, "fusectl", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, ""); err != nil {
-		return fmt.Errorf("mount fusectl: %w", err)
+		return nil, fmt.Errorf("mount fusectl: %w", err)
 	}
 	defer func() { _ = unix.Unmount(at, unix.MNT_DETACH) }()
-	err = os.WriteFile(file(at), []byte("1"), 0)
-	if errors.Is(err, unix.ENOENT) { // it has ended
-		return nil
-	}
-	return err
+	return open(at)
 }
 
 // unmountOnce makes one attempt to unmount dir, which fails if the mount is in use.

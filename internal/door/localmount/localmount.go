@@ -1,7 +1,8 @@
 // Package localmount mounts a vfs.FS at a directory of this machine: by FUSE on Linux, and on macOS, which has no FUSE,
 // through an NFS door of its own on a private socket.
 //
-// The package owns that choice and the lifecycle of the NFS mount. It must not know where the FS comes from.
+// The package owns that choice, the lifecycle of the NFS mount, and the list of this process's mounts. It must not
+// know where the FS comes from.
 // The NFS mount builds on every system, so that tests on Linux cover everything except the macOS kernel.
 package localmount
 
@@ -17,6 +18,8 @@ type Options struct {
 	// Owner is set if FS acts as one local user regardless of the caller, as a user's session does. If it is
 	// nil, FS checks the permissions of each caller.
 	Owner *uint32
+	// Volume is the name by which WriteBackVolume selects the mount. If it is empty, every name does.
+	Volume string
 }
 
 // Server is a mounted FS. Its methods behave like those of fuse.Server. It is safe for concurrent use.
@@ -32,17 +35,26 @@ type Server interface {
 	// Sync is the mount's barrier (D33). It writes back the kernel's dirty and mapped pages, and then calls
 	// vfs.FS.Syncfs. It waits for an unreachable server until ctx ends. It may be called after the mount has ended.
 	Sync(ctx context.Context) error
+	// WriteBack is the first half of Sync. It gives up if the FS stalls.
+	WriteBack(ctx context.Context) error
 	// Free unmounts the directory, or returns fsapi.Busy if files are open there.
 	Free() error
 	// Expire unmounts the directory if it is unused, and reports whether it did.
 	Expire() bool
 	// Unmount ends the mount and releases everything, also after Free or Expire. Programs that still use it when ctx
-	// ends are cut off.
+	// ends are cut off, after their dirty pages have been passed to the FS. If that fails, the mount ends with
+	// fsapi.Lost. The caller makes the data durable, by Sync or by closing the FS.
 	Unmount(ctx context.Context) error
 }
 
 // Mount prepares o.Dir as Prepare does, mounts o.FS on it, and serves it until Unmount.
-func Mount(o Options) (Server, error) { return mount(&o) }
+func Mount(o Options) (Server, error) {
+	s, err := mount(&o)
+	if err != nil {
+		return nil, err
+	}
+	return process.add(s, &o), nil
+}
 
 // Prepare removes a mount that a dead process has left on dir, and creates dir if it is missing. It returns
 // fsapi.Busy if a live process has mounted a volume there.

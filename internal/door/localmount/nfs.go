@@ -26,6 +26,8 @@ import (
 type kernel interface {
 	// run runs mountProgram or umountProgram, and returns when it or ctx has ended.
 	run(ctx context.Context, program string, args ...string) error
+	// writeBack sends the dirty buffers of the mount at dir, and returns when that or ctx has ended.
+	writeBack(ctx context.Context, dir string) error
 	table() ([]mountinfo.Mount, error)
 }
 
@@ -180,7 +182,26 @@ func (m *nfsMount) Done() <-chan struct{} { return m.done }
 func (m *nfsMount) Settle(context.Context) error { return nil }
 
 // Sync implements Server.
-func (m *nfsMount) Sync(ctx context.Context) error { return m.fs.Syncfs(ctx) }
+func (m *nfsMount) Sync(ctx context.Context) error {
+	if err := m.writeBack(ctx); err != nil {
+		return err
+	}
+	return m.fs.Syncfs(ctx)
+}
+
+// WriteBack implements Server.
+func (m *nfsMount) WriteBack(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	return m.writeBack(ctx)
+}
+
+func (m *nfsMount) writeBack(ctx context.Context) error {
+	if !m.Attached() { // macOS has no lazy unmount, so no page is left
+		return nil
+	}
+	return m.kernel.writeBack(ctx, m.dir)
+}
 
 // Attached implements Server. It returns true if the mount table cannot be read, because the door must stay
 // open for as long as the kernel may call it.

@@ -29,6 +29,12 @@ type fakeKernel struct {
 	inUse  bool
 	forced int
 	refuse bool
+	synced []string // the directories of writeBack
+}
+
+func (k *fakeKernel) writeBack(_ context.Context, dir string) error {
+	k.synced = append(k.synced, dir)
+	return nil
 }
 
 func (k *fakeKernel) table() ([]mountinfo.Mount, error) {
@@ -119,6 +125,9 @@ func TestLifeOfAMount(t *testing.T) {
 	}
 	if _, err := mountNFS(o, k); !errors.Is(err, fsapi.Busy) {
 		t.Errorf("a second mount: %v", err)
+	}
+	if err := m.Sync(t.Context()); err != nil || !slices.Equal(k.synced, []string{m.dir}) {
+		t.Errorf("Sync wrote back %q: %v", k.synced, err)
 	}
 	if m.Expire() || !m.Attached() {
 		t.Error("a mount in use has ended")

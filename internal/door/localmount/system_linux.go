@@ -1,6 +1,9 @@
 package localmount
 
 import (
+	"context"
+	"log/slog"
+
 	"github.com/strakefs/strake/internal/door/fuse"
 	"github.com/strakefs/strake/internal/vfs/remote"
 )
@@ -14,6 +17,12 @@ func mount(o *Options) (Server, error) {
 }
 
 func prepare(dir string) error { return fuse.Prepare(dir) }
+
+func hookSync(barrier func(context.Context) error, log *slog.Logger) {
+	if err := fuse.HookSync(barrier, log); err != nil {
+		log.Debug("plain sync may not wait for the mounts: use 'sync DIR' or 'strake flush'", "why", err)
+	}
+}
 
 // Suit sets the options of a session that depend on how it is mounted.
 func Suit(r *remote.Options, o *Options) {

@@ -256,7 +256,7 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 		rest.Stream(apiv1.BackupMetadata, admin, backupFailed, a.All.backup),
 		rest.Raw(apiv1.ArchiveMetadata, admin, a.Metadata.backups.Archive),
 		rest.Raw(apiv1.DumpMetadata, admin, a.Metadata.backups.Dump),
-		rest.JSON(apiv1.Flush, admin, a.Metadata.flush),
+		rest.JSON(apiv1.Flush, admin, a.Metadata.flushWithMounts),
 		rest.JSON(apiv1.GC, admin, a.All.gc),
 		rest.JSON(apiv1.ListQuarantine, admin, a.All.listQuarantine),
 		rest.JSON(apiv1.RestoreQuarantine, admin, a.All.restoreQuarantine),

@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/units"
+	"github.com/strakefs/strake/internal/door/localmount"
 	"github.com/strakefs/strake/internal/store/backup"
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/store/volumes"
@@ -30,6 +31,16 @@ type Metadata struct {
 	backups  *backup.Manager
 	routes   *route.Table
 	failover bool
+}
+
+// flushWithMounts is flush after the barrier of this process's mounts (D33).
+func (h *Metadata) flushWithMounts(ctx context.Context, req api.Empty) (api.Empty, error) {
+	h.drives.ProbeSoon() // the mounts may wait for a drive that has returned
+	mountErr := localmount.SyncAll(ctx)
+	if _, err := h.flush(ctx, req); err != nil { // one mount's failure must not keep the rest from being saved
+		return api.Empty{}, err
+	}
+	return api.Empty{}, mountErr
 }
 
 // flush writes back all volumes and copies the metadata to the drives, in all groups. Callers that also need all

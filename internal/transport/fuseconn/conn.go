@@ -22,6 +22,9 @@ type Options struct {
 	MaxBackground int
 	// MaxMemory limits the request buffers, in bytes. One buffer is always allowed.
 	MaxMemory int64
+	// RequestTimeout, in whole seconds, makes the kernel abort the connection if a request has no reply for that long.
+	// It needs fuse.CAP_REQUEST_TIMEOUT.
+	RequestTimeout time.Duration
 
 	// OnPanic receives a panic of the file system and returns the status for the reply.
 	OnPanic func(any) fuse.Status

@@ -14,6 +14,9 @@ const (
 	maxMinor = 28
 )
 
+// CapSyncfs is FUSE_HAS_SYNCFS of protocol 7.47, with which a privileged server asks for the requests of Syncer.
+const CapSyncfs = 1 << 44
+
 // handshake answers the first request, FUSE_INIT.
 func (c *Conn) handshake() error {
 	b := c.buffers.get()
@@ -45,7 +48,8 @@ func (c *Conn) replyToInit(q *fuse.InitIn) error {
 		MaxReadAhead: min(q.MaxReadAhead, uint32(c.o.MaxReadAhead)), MaxWrite: uint32(c.o.MaxWrite),
 		MaxPages:      uint16((c.o.MaxWrite-1)/unix.Getpagesize() + 1),
 		MaxBackground: uint16(c.o.MaxBackground), CongestionThreshold: uint16(c.o.MaxBackground * 3 / 4),
-		MaxStackDepth: 1, // passthrough files must be on a file system that is not stacked
+		MaxStackDepth:  1, // passthrough files must be on a file system that is not stacked
+		RequestTimeout: uint16(c.o.RequestTimeout.Seconds()),
 	}
 	n := outHeaderSize + sizeOf[fuse.InitOut]()
 	if a.Minor <= 22 { // the struct was shorter

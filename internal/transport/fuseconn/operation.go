@@ -51,6 +51,7 @@ const (
 	opRename2       = 45
 	opLseek         = 46
 	opCopyFileRange = 47
+	opSyncfs        = 50
 	opTmpfile       = 51
 	opStatx         = 52
 	opEnd           = 53
@@ -80,7 +81,7 @@ const slowTransfer = 64 << 10
 // isSlow reports whether a request usually takes longer than it takes to start a goroutine for others.
 func (op *operation) isSlow(r *request) bool {
 	switch r.header().Opcode {
-	case opFsync, opFsyncdir, opFallocate, opCopyFileRange:
+	case opFsync, opFsyncdir, opSyncfs, opFallocate, opCopyFileRange:
 		return true
 	case opRead:
 		return in[fuse.ReadIn](r).Size >= slowTransfer
@@ -176,6 +177,7 @@ var operations = [opEnd]operation{
 	opFsyncdir: {name: "FSYNCDIR", inSize: sizeOf[fuse.FsyncIn](), serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		return fs.FsyncDir(r.cancel, in[fuse.FsyncIn](r))
 	}},
+	opSyncfs: {name: "SYNCFS", inSize: inHeaderSize + 8, serve: syncfs},
 
 	opGetxattr: {name: "GETXATTR", inSize: getxattrIn, uses: replyData, serve: func(fs fuse.RawFileSystem, r *request) fuse.Status {
 		name := r.name()
@@ -207,6 +209,19 @@ var operations = [opEnd]operation{
 }
 
 func needsNoReply(op uint32) bool { return op == opForget || op == opBatchForget || op == opInterrupt }
+
+// Syncer is a fuse.RawFileSystem that also serves FUSE_SYNCFS, which go-fuse lacks.
+type Syncer interface {
+	// SyncFs serves sync(2) and syncfs(2).
+	SyncFs(cancel <-chan struct{}, h *fuse.InHeader) fuse.Status
+}
+
+func syncfs(fs fuse.RawFileSystem, r *request) fuse.Status {
+	if s, ok := fs.(Syncer); ok {
+		return s.SyncFs(r.cancel, r.header())
+	}
+	return fuse.ENOSYS
+}
 
 func readlink(fs fuse.RawFileSystem, r *request) fuse.Status {
 	target, st := fs.Readlink(r.cancel, r.header())

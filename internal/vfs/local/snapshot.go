@@ -54,6 +54,9 @@ func (fs *FS) CreateSnapshot(ctx context.Context, c *fsapi.Cred, s vfs.Snapshot)
 	if reason := fs.frozenErr.Load(); reason != nil && !s.Auto { // the snapshot would not move with the volume
 		return vfs.Snapshot{}, *reason
 	}
+	if fs.o.BeforeSnapshot != nil && fs.frozenErr.Load() == nil { // a frozen volume would refuse the pages
+		fs.o.BeforeSnapshot(ctx)
+	}
 	if err := fs.leases.recallAll(ctx, nil); err != nil {
 		return vfs.Snapshot{}, err
 	}

@@ -165,7 +165,7 @@ func (m *Table) Mount(req Request) (Mount, error) {
 		o.ReadOnly, o.NegativeTimeout = true, m.o.FollowTimeout
 		o.EntryTimeout, o.AttrTimeout = min(o.EntryTimeout, m.o.FollowTimeout), min(o.AttrTimeout, m.o.FollowTimeout)
 	}
-	srv, err := localmount.Mount(localmount.Options{Options: o})
+	srv, err := localmount.Mount(localmount.Options{Options: o, Volume: name})
 	if err != nil {
 		return Mount{}, err
 	}
@@ -195,23 +195,24 @@ func (m *Table) sweepLocked() {
 	})
 }
 
-func (m *Table) umount(ctx context.Context, dir string, force bool) error {
+// umount ends the mount at dir, and returns it. Its data need not be durable yet.
+func (m *Table) umount(ctx context.Context, dir string, force bool) (Mount, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	o, ok := m.open[dir]
 	if !ok {
-		return fsapi.Errorf(fsapi.NotExist, "this server has no mount at %s", dir)
+		return o, fsapi.Errorf(fsapi.NotExist, "this server has no mount at %s", dir)
 	}
 	if !force {
 		if err := o.server.Free(); err != nil {
-			return err
+			return o, err
 		}
 	}
-	if err := o.server.Unmount(ctx); err != nil {
-		return err
+	err := o.server.Unmount(ctx)
+	if err == nil || errors.Is(err, fsapi.Lost) && chans.IsClosed(o.server.Done()) {
+		delete(m.open, dir)
 	}
-	delete(m.open, dir)
-	return nil
+	return o, err
 }
 
 // Request returns the request that made the mount, with an absolute directory.
@@ -254,14 +255,15 @@ func (m *Table) Serving() []string {
 	return dirs
 }
 
-// Shutdown unmounts everything.
+// Shutdown unmounts everything. The caller must then flush the volumes.
 func (m *Table) Shutdown(ctx context.Context) error {
 	var errs []error
 	for _, o := range m.List() {
 		if m.o.Restarting() && o.server.Attached() {
 			m.interrupted = append(m.interrupted, o.req)
 		}
-		errs = append(errs, m.umount(ctx, o.Dir, true))
+		_, err := m.umount(ctx, o.Dir, true)
+		errs = append(errs, err)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -326,7 +328,17 @@ func (m *Table) HandleMount(_ context.Context, req api.MountReq) (api.Mounted, e
 	return api.Mounted{HidesFiles: o.server.Hides()}, nil
 }
 
-// HandleUnmount answers POST /v1/admin/umount.
+// HandleUnmount answers POST /v1/admin/umount. Unless it is forced, it returns when the mount's data is durable (D33).
 func (m *Table) HandleUnmount(ctx context.Context, req api.MountReq) (api.Empty, error) {
-	return api.Empty{}, m.umount(ctx, req.Dir, req.Force)
+	o, err := m.umount(ctx, req.Dir, req.Force)
+	if err != nil {
+		return api.Empty{}, err
+	}
+	if req.Force { // it must not wait out an outage, and the server keeps the data
+		return api.Empty{}, nil
+	}
+	if err := o.server.Sync(ctx); err != nil {
+		return api.Empty{}, fmt.Errorf("%s is unmounted, but not everything is durable yet ('strake flush' tries again): %w", o.Dir, err)
+	}
+	return api.Empty{}, nil
 }

@@ -1,0 +1,109 @@
+//go:build linux
+
+package fuse
+
+import (
+	"context"
+	"errors"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// Sync is the mount's barrier (D33). It writes back the kernel's dirty and mapped pages, and then calls
+// vfs.FS.Syncfs. It waits out an outage until ctx ends. It returns fsapi.Lost, once, if the FS has refused pages
+// during this or an earlier write-back. It may be called after the mount has ended.
+func (s *Server) Sync(ctx context.Context) error { return s.r.barrier(ctx) }
+
+// WriteBack passes the kernel's dirty and mapped pages to the FS, without making them durable. It returns
+// fsapi.TimedOut if that makes no progress for 10 seconds. Pages that the FS refuses fail the next Sync.
+func (s *Server) WriteBack(ctx context.Context) error {
+	return s.r.pages.untilStalled(ctx, 2*stallTimeout, s.r.pages.writeBack)
+}
+
+func (r *raw) barrier(ctx context.Context) error {
+	if err := r.makeDurable(ctx); err != nil {
+		return err
+	}
+	return r.pages.takeLoss()
+}
+
+// makeDurable is the barrier for a caller that cannot report a loss, and so must not consume it.
+func (r *raw) makeDurable(ctx context.Context) error {
+	if err := r.pages.writeBack(ctx); err != nil {
+		return err
+	}
+	return r.fs.Syncfs(ctx)
+}
+
+// machineSyncTimeout bounds how long sync(2) waits for this process. A shutdown and a suspend call it too, perhaps
+// when the network is already down. It must stay below hookRequestTimeout.
+const machineSyncTimeout = 12 * time.Second
+
+// machineSyncEnabled reports whether sync(2) may wait for this process. Tests that stop servers on purpose, on a
+// machine that they share, turn that off.
+func machineSyncEnabled() bool { return os.Getenv("STRAKE_MACHINE_SYNC") != "off" }
+
+// serveMachineSync calls barrier on behalf of sync(2), and returns after machineSyncTimeout even if barrier does not.
+func serveMachineSync(barrier func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(context.Background(), machineSyncTimeout)
+	defer cancel()
+	result := make(chan error, 1)
+	go func() { result <- barrier(ctx) }()
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+		return fsapi.Errorf(fsapi.TimedOut, "the server or a drive took more than %v", machineSyncTimeout)
+	}
+}
+
+const machineSyncFailed = "sync returned before everything was durable: 'strake flush' waits for that"
+
+// SyncFs implements fuseconn.Syncer. Only kernels with fuseconn.CapSyncfs send the request.
+func (r *raw) SyncFs(cancel <-chan struct{}, h *fuse.InHeader) fuse.Status {
+	// syncfs(2) names this mount and returns its error, so it waits as fsync does.
+	if strings.HasPrefix(procFile(h.Pid, "syscall"), strconv.Itoa(unix.SYS_SYNCFS)+" ") {
+		return r.serveBarrier(cancel, h)
+	}
+	err := serveMachineSync(r.makeDurable)
+	if err != nil {
+		r.log.Warn(machineSyncFailed, "dir", r.o.Dir, "err", err)
+	}
+	return errno(err)
+}
+
+func (r *raw) serveBarrier(cancel <-chan struct{}, h *fuse.InHeader) fuse.Status {
+	ctx := killable(r, cancel, h)
+	defer ctx.end()
+	return r.status("syncfs", h, r.barrier(ctx))
+}
+
+// isSyncCommand reports whether an OPENDIR comes from 'sync DIR' or 'sync -f DIR' for the top directory.
+//
+// The barrier cannot run at the call that follows. Most kernels do not pass syncfs(2) on. During FSYNCDIR the kernel
+// keeps the directory locked, and SQLite sends one for each transaction, which must not wait for unrelated files.
+func isSyncCommand(in *fuse.OpenIn) bool {
+	lists := in.Flags&unix.O_DIRECTORY != 0
+	return ino(&in.InHeader) == fsapi.RootIno && !lists && procFile(in.Pid, "comm") == "sync\n"
+}
+
+// writeBackBeforeAbort saves the dirty pages that an abort would drop. It returns fsapi.Lost if some may remain.
+func (s *Server) writeBackBeforeAbort() error {
+	pages := &s.r.pages
+	err := pages.untilStalled(context.Background(), stallTimeout, pages.writeBack)
+	if errors.Is(err, fsapi.TimedOut) {
+		// The helper needs the FS even to open a clean file. An invalidation needs it only for dirty pages.
+		err = pages.untilStalled(context.Background(), stallTimeout, pages.invalidateAll)
+	}
+	if err != nil {
+		return fsapi.Errorf(fsapi.Lost, "programs still had files open in %s, and their last changes may be lost (%v): check those files", s.r.o.Dir, err)
+	}
+	return nil
+}
