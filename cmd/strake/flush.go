@@ -21,7 +21,7 @@ type flushCmd struct {
 func (c *flushCmd) Help() string {
 	return `It returns when everything that was written before is durable: through any protocol, and with the copy of the metadata on the drives.
 
-Linux does not pass sync(1), sync(2) and syncfs(2) on to FUSE file systems: they return at once, whatever a mount still holds in memory. fsync(2) of a file does work. Use this command where you would use sync: before a machine is switched off, a disk pulled, or a snapshot taken of the virtual machine or its disks.`
+It covers what the kernel still holds for the server's own mounts, and for your mounts of that server on this machine. Unlike plain sync(1), it works on every kernel, waits as long as it takes, and reports failures. Use it before a machine is switched off, a disk pulled, or a snapshot taken of the virtual machine or its disks.`
 }
 
 func (c *flushCmd) Run(g *globals) error {
@@ -59,7 +59,8 @@ func (c *flushCmd) Run(g *globals) error {
 	}
 }
 
-// syncMounts flushes the kernel's dirty pages for the server's mounts on this machine.
+// syncMounts flushes the kernel's dirty pages for the server's mounts on this machine. Only servers before 0.26.0
+// need that.
 func syncMounts(ctx context.Context, server *client.Client) error {
 	l, err := client.Invoke(ctx, server, apiv1.ListDoors, api.Empty{})
 	if err != nil {

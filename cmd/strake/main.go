@@ -72,7 +72,7 @@ type cli struct {
 	Network networkCmd `cmd:"" group:"server" help:"Open the server to the local network, or close it. An open server uses HTTPS."`
 	Init    initCmd    `cmd:"" group:"server" help:"Create a data directory without starting a server."`
 	Service serviceCmd `cmd:"" group:"server" help:"Run the server in the background on macOS, with launchd."`
-	Flush   flushCmd   `cmd:"" group:"server" help:"Wait until everything written is durable. sync(1) does not do that for a mount."`
+	Flush   flushCmd   `cmd:"" group:"server" help:"Wait until everything written is durable. That includes open and mapped files in the mounts."`
 
 	Ls      lsCmd      `cmd:"" group:"files" help:"List a directory."`
 	Find    findCmd    `cmd:"" group:"files" help:"Find files and directories by name."`

@@ -85,13 +85,17 @@ func (r *raw) serveBarrier(cancel <-chan struct{}, h *fuse.InHeader) fuse.Status
 	return r.status("syncfs", h, r.barrier(ctx))
 }
 
-// isSyncCommand reports whether an OPENDIR comes from 'sync DIR' or 'sync -f DIR' for the top directory.
+// asksForBarrier reports whether an OPENDIR is of the top directory, and either has O_SYNC or comes from 'sync DIR' or
+// 'sync -f DIR'.
 //
 // The barrier cannot run at the call that follows. Most kernels do not pass syncfs(2) on. During FSYNCDIR the kernel
 // keeps the directory locked, and SQLite sends one for each transaction, which must not wait for unrelated files.
-func isSyncCommand(in *fuse.OpenIn) bool {
+func asksForBarrier(in *fuse.OpenIn) bool {
+	if ino(&in.InHeader) != fsapi.RootIno {
+		return false
+	}
 	lists := in.Flags&unix.O_DIRECTORY != 0
-	return ino(&in.InHeader) == fsapi.RootIno && !lists && procFile(in.Pid, "comm") == "sync\n"
+	return in.Flags&unix.O_SYNC == unix.O_SYNC || !lists && procFile(in.Pid, "comm") == "sync\n"
 }
 
 // writeBackBeforeAbort saves the dirty pages that an abort would drop. It returns fsapi.Lost if some may remain.

@@ -155,7 +155,7 @@ func TestBarrierReportsRefusedPages(t *testing.T) {
 }
 
 func TestSyncCommand(t *testing.T) {
-	for _, flag := range []string{"--", "-f"} {
+	for _, command := range []string{"sync .", "sync -f .", "dd if=. iflag=sync count=0"} {
 		fs := newWatchedFS()
 		s := mountFS(t, fs, nil)
 		must(t, os.WriteFile(s.Dir()+"/closed", []byte{1}, 0o600))
@@ -167,9 +167,9 @@ func TestSyncCommand(t *testing.T) {
 		if fs.durable.Load() != 0 {
 			t.Error("a database's fsync of the top directory waits for other files")
 		}
-		must(t, exec.Command("sync", flag, s.Dir()).Run())
+		must(t, exec.Command("sh", "-c", `cd "$0" && `+command, s.Dir()).Run())
 		if n := fs.durable.Load(); n <= mappedBytes {
-			t.Errorf("sync %s: only %d bytes are durable", flag, n)
+			t.Errorf("%s: only %d bytes are durable", command, n)
 		}
 	}
 }

@@ -15,7 +15,7 @@ import (
 // handle would keep a directory alive that is removed while open.
 func (r *raw) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	h := &in.InHeader
-	if isSyncCommand(in) {
+	if asksForBarrier(in) {
 		if st := r.serveBarrier(cancel, h); !st.Ok() {
 			return st
 		}
