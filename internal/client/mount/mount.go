@@ -136,9 +136,9 @@ func Run(ctx context.Context, again <-chan struct{}, a Options, ready func(hides
 	var fs volume
 	if a.Offline != "" {
 		session.Soft = unreachableTimeout
-		fs, err = offline.Open(ctx, a.Offline, session)
+		fs, err = offline.Open(ctx, offline.Disk{Dir: a.Offline}, session)
 	} else {
-		fs, err = remote.Open(ctx, session)
+		fs, err = offline.Open(ctx, offline.Disk{}, session)
 	}
 	if err != nil {
 		return err

@@ -64,15 +64,19 @@ func contentName(a *fsapi.Attr) string {
 
 func (c *cache) path(name string) string { return filepath.Join(c.dir.join(cacheName), name) }
 
-// load reads the cache that earlier mounts left. It skips damaged files, which the next pass fetches again.
-func (c *cache) load(dir Dir, cred *fsapi.Cred) {
-	c.dir, c.cred = dir, cred
+// init makes an empty cache, which is all that a hard mount has.
+func (c *cache) init() {
 	c.wakeup = make(chan struct{}, 1)
 	c.listings = map[fsapi.Ino]*listing{}
 	c.nodes = map[fsapi.Ino]*node{}
 	c.contents = map[string]int64{}
 	c.dirty = map[fsapi.Ino]bool{}
 	c.allDirty = true
+}
+
+// load reads the cache that earlier mounts left. It skips damaged files, which the next pass fetches again.
+func (c *cache) load(dir Dir, cred *fsapi.Cred) {
+	c.dir, c.cred = dir, cred
 	if loadRecord(c.path(topName), &c.top) != nil {
 		c.top = top{Root: node{Attr: fsapi.Attr{
 			Ino: fsapi.RootIno, Type: fsapi.TypeDirectory, Mode: 0o700, Uid: cred.Uid, Gid: cred.Gid, Nlink: 2, Mtime: time.Now(),

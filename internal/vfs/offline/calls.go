@@ -20,8 +20,11 @@ const (
 	slowPeriod    = 2 * time.Second
 )
 
-// callWithTimeout makes a call on the mount point, and returns remote.ErrAway if the server is slow.
+// callWithTimeout makes a call on the mount point, and returns remote.ErrAway if the server of a soft mount is slow.
 func callWithTimeout[T any](ctx context.Context, fs *FS, call func(context.Context) (T, error)) (v T, err error) {
+	if !fs.soft {
+		return call(ctx)
+	}
 	if time.Now().UnixNano() < fs.slowUntil.Load() {
 		return v, remote.ErrAway
 	}
@@ -34,12 +37,11 @@ func callWithTimeout[T any](ctx context.Context, fs *FS, call func(context.Conte
 	return v, err
 }
 
-// callInode makes a call on an inode: with a short timeout for the root, and after spool.await for any other.
+// callInode makes a call on an inode, with a short timeout for the root.
 func callInode[T any](ctx context.Context, fs *FS, ino fsapi.Ino, call func(context.Context) (T, error)) (T, error) {
 	if ino == fsapi.RootIno {
 		return callWithTimeout(ctx, fs, call)
 	}
-	fs.spool.await(ctx)
 	return call(ctx)
 }
 
@@ -77,11 +79,11 @@ func (fs *FS) cached(err error, ino fsapi.Ino) *node {
 
 // Lookup implements vfs.FS.
 func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error) {
-	fs.spool.await(ctx)
 	a, err := fs.session.Lookup(ctx, c, dir, name)
 	if unreachable(err) {
 		return fs.cache.lookup(dir, name)
 	}
+	fs.locations.lookedUp(dir, name, &a)
 	fs.cache.observeLookup(dir, name, &a, err)
 	return a, err
 }
@@ -152,7 +154,6 @@ func (fs *FS) OpenDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Di
 }
 
 func (fs *FS) openDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Dir, error) {
-	fs.spool.await(ctx)
 	d, err := fs.session.OpenDir(ctx, c, ino)
 	if unreachable(err) {
 		if l := fs.cache.listing(ino); l != nil {
@@ -164,7 +165,7 @@ func (fs *FS) openDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Di
 
 // Open implements vfs.FS.
 func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
-	if err := fs.spool.awaitFile(ctx, ino); err != nil {
+	if err := fs.spool.Deliver(ctx, ino); err != nil {
 		return nil, err
 	}
 	f := &file{fs: fs, cred: c, flags: flags}
@@ -192,18 +193,12 @@ func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.
 	return f, nil
 }
 
-// prepare must be called before an inode is changed. It waits for the spool, and returns the inode's location.
-func (fs *FS) prepare(ctx context.Context, ino fsapi.Ino) *location {
-	fs.spool.await(ctx)
-	return fs.locations.find(ctx, ino)
-}
-
 // Create implements vfs.FS.
 func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode, flags vfs.OpenFlags) (fsapi.Attr, vfs.File, error) {
-	parent := fs.prepare(ctx, dir)
-	if fs.spool.pending.Load() { // Create may open an existing file that has spooled writes
+	parent := fs.locations.find(ctx, dir)
+	if fs.spool.Pending() { // Create may open an existing file that has spooled writes
 		if old, lookupErr := fs.session.Lookup(ctx, c, dir, name); lookupErr == nil {
-			if err := fs.spool.awaitFile(ctx, old.Ino); err != nil {
+			if err := fs.spool.Deliver(ctx, old.Ino); err != nil {
 				return fsapi.Attr{}, nil, err
 			}
 		}
@@ -222,7 +217,7 @@ func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 
 // Mknod implements vfs.FS.
 func (fs *FS) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode) (fsapi.Attr, error) {
-	parent := fs.prepare(ctx, dir)
+	parent := fs.locations.find(ctx, dir)
 	a, err := fs.session.Mknod(ctx, c, dir, name, n)
 	if err == nil {
 		fs.locations.named(&a, parent, name)
@@ -233,7 +228,7 @@ func (fs *FS) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name stri
 
 // Link implements vfs.FS.
 func (fs *FS) Link(ctx context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name string) (fsapi.Attr, error) {
-	parent := fs.prepare(ctx, dir)
+	parent := fs.locations.find(ctx, dir)
 	a, err := fs.session.Link(ctx, c, ino, dir, name)
 	if err == nil {
 		fs.locations.named(&a, parent, name) // a program that saves by link(2) removes the other name next
@@ -244,8 +239,13 @@ func (fs *FS) Link(ctx context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name 
 
 // Setattr implements vfs.FS.
 func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.SetAttr) (fsapi.Attr, error) {
-	if err := fs.spool.awaitFile(ctx, ino); err != nil {
+	if err := fs.spool.Deliver(ctx, ino); err != nil {
 		return fsapi.Attr{}, err
+	}
+	if s.Mode != nil && *s.Mode&(fsapi.ModeSetuid|fsapi.ModeSetgid) != 0 { // a late write would clear these bits
+		if err := fs.session.Unsaved.CommitInode(ctx, ino); err != nil {
+			return fsapi.Attr{}, err
+		}
 	}
 	p := fs.locations.find(ctx, ino)
 	a, err := fs.session.Setattr(ctx, c, ino, s)
@@ -273,7 +273,6 @@ func (fs *FS) Rmdir(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name stri
 
 // removeName runs call, which removes or replaces a name, and records that the name's inode has lost a link.
 func (fs *FS) removeName(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, call func() error) error {
-	fs.spool.await(ctx)
 	old, lookupErr := fs.session.Lookup(ctx, c, dir, name) // served from the session's cache: the kernel has just looked it up
 	if err := call(); err != nil {
 		return err
@@ -288,13 +287,8 @@ func (fs *FS) removeName(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name
 
 // Rename implements vfs.FS.
 func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from string, toDir fsapi.Ino, to string, flags vfs.RenameFlags) error {
-	parent := fs.prepare(ctx, toDir)
+	parent := fs.locations.find(ctx, toDir)
 	moved, lookupErr := fs.session.Lookup(ctx, c, fromDir, from)
-	if lookupErr == nil && moved.Type == fsapi.TypeRegular { // a file that lacks writes must not replace a good one (D2)
-		if err := fs.spool.flush(ctx, moved.Ino); err != nil {
-			return err
-		}
-	}
 	rename := func() error { return fs.session.Rename(ctx, c, fromDir, from, toDir, to, flags) }
 	if flags&vfs.RenameExchange == 0 {
 		if err := fs.removeName(ctx, c, toDir, to, rename); err != nil {
@@ -308,29 +302,41 @@ func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from
 		}
 		fs.cache.markDirty(toDir)
 		if lookupErr == nil {
-			fs.renamed(ctx, &other, source, from)
+			fs.renamed(&other, source, from)
 		}
 	}
 	if lookupErr == nil {
-		fs.renamed(ctx, &moved, parent, to)
+		fs.renamed(&moved, parent, to)
 	}
 	fs.cache.markDirty(fromDir)
 	return nil
 }
 
 // renamed notes the new name of the inode that had the attributes a.
-func (fs *FS) renamed(ctx context.Context, a *fsapi.Attr, parent *location, name string) {
-	if p := fs.locations.named(a, parent, name); fs.session.Unsaved.Has(a.Ino) {
-		if now, err := fs.session.Getattr(ctx, a.Ino); err == nil {
-			fs.locations.touched(p, &now)
+func (fs *FS) renamed(a *fsapi.Attr, parent *location, name string) {
+	fs.locations.named(a, parent, name)
+	fs.locations.touchedBlindly(a.Ino)
+}
+
+// Setxattr implements vfs.FS.
+func (fs *FS) Setxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string, value []byte, flags vfs.XattrFlags) error {
+	if name == vfs.CapabilityXattr || name == vfs.RetentionXattr { // a late write would remove the one, and fail for the other
+		if err := fs.session.Unsaved.CommitInode(ctx, ino); err != nil {
+			return err
 		}
 	}
+	fs.locations.touchedBlindly(ino)
+	return fs.session.Setxattr(ctx, c, ino, name, value, flags)
+}
+
+// Removexattr implements vfs.FS.
+func (fs *FS) Removexattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) error {
+	fs.locations.touchedBlindly(ino)
+	return fs.session.Removexattr(ctx, c, ino, name)
 }
 
 // Syncfs implements vfs.FS.
 func (fs *FS) Syncfs(ctx context.Context) error {
-	if err := fs.session.Syncfs(ctx); err != nil {
-		return err
-	}
-	return fs.spool.flush(ctx, 0)
+	defer fs.checkpoint()
+	return fs.session.Syncfs(ctx)
 }

@@ -33,7 +33,7 @@ func (f *file) setOpened(opened vfs.File) {
 // serverHandle waits until the file's spooled writes are delivered, and returns the session's handle. It opens
 // one if necessary.
 func (f *file) serverHandle(ctx context.Context) (vfs.File, error) {
-	if err := f.fs.spool.awaitFile(ctx, f.attr.Ino); err != nil {
+	if err := f.fs.spool.Deliver(ctx, f.attr.Ino); err != nil {
 		return nil, err
 	}
 	if opened := f.openedOrNil(); opened != nil {
@@ -149,12 +149,10 @@ func (f *file) Seek(ctx context.Context, off int64, hole bool) (int64, error) {
 }
 
 func (f *file) WriteAt(ctx context.Context, p []byte, off int64) (int, error) {
-	n, err := withServer(ctx, f, func(o vfs.File) (int, error) {
-		if f.location != nil { // the spool may be written between the reply and the return
-			f.fs.locations.changed(f.location, &f.attr)
-		}
-		return o.WriteAt(ctx, p, off)
-	})
+	if err := f.fs.spool.checkLimit(ctx); err != nil {
+		return 0, err
+	}
+	n, err := withServer(ctx, f, func(o vfs.File) (int, error) { return o.WriteAt(ctx, p, off) })
 	if n > 0 {
 		f.fs.shadows.write(f.attr.Ino, p[:n], off, false) // for an append, off is the end of the file as the kernel knows it
 		_ = f.changed(nil)
@@ -193,8 +191,11 @@ func (f *file) Sync(ctx context.Context, dataOnly bool) error {
 	if err := f.do(ctx, func(o vfs.File) error { return o.Sync(ctx, dataOnly) }); err != nil {
 		return err
 	}
-	f.fs.marker.update()
-	return f.fs.spool.flush(ctx, f.attr.Ino)
+	// After a crash, older writes must not be replayed on top of synced ones. And a laptop may be switched off next.
+	if f.fs.soft || f.fs.spool.journals(f.attr.Ino) {
+		f.fs.checkpoint()
+	}
+	return nil
 }
 
 func (f *file) GetLock(ctx context.Context, l vfs.Lock) (vfs.Lock, error) {
@@ -202,6 +203,9 @@ func (f *file) GetLock(ctx context.Context, l vfs.Lock) (vfs.Lock, error) {
 }
 
 func (f *file) SetLock(ctx context.Context, l vfs.Lock, wait bool) error {
+	if opened := f.openedOrNil(); opened != nil { // an unlock must not fail for undelivered writes
+		return opened.SetLock(ctx, l, wait)
+	}
 	return f.do(ctx, func(o vfs.File) error { return o.SetLock(ctx, l, wait) })
 }
 

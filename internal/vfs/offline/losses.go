@@ -1,47 +1,29 @@
 package offline
 
 import (
-	"bytes"
-	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
-	"sync"
 	"time"
 
-	"github.com/strakefs/strake/internal/core/chans"
-	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/namesake"
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// lossMarker records on disk that acknowledged changes are at risk, so that after a crash the next mount does
-// not report that everything is saved.
-//
-// The marker is one file that is created in advance and then only renamed, which works on a full disk. Its name
-// is cleanName while the server or the spool has every change, and dirtyName otherwise. If the mount ends
-// dirty, the file becomes a loss report, which the status lists until the user deletes it. It is safe for
-// concurrent use.
-type lossMarker struct {
-	dir    Dir
-	atRisk func() bool   // reports whether the end of the process would lose changes, or some are lost
-	wakeup chan struct{} // capacity 1
+// This file has what a Dir keeps for the user: loss reports, and the files that the server has refused. The first
+// quoted string in a line of a report is the path of a file.
 
-	mu    sync.Mutex
-	dirty bool // guarded by mu
-}
+const lossPrefix = "lost-"
 
-const (
-	cleanName  = "clean"
-	dirtyName  = "dirty"
-	lossPrefix = "lost-"
-
-	markerBytes = 4096
-	markerPoll  = 250 * time.Millisecond
-	markerText  = "The mount ended before its latest changes were saved. Check the files that you changed last.\n"
-)
+// maxNamed bounds the paths in each list of a status, or in an error.
+const maxNamed = 100
 
 // newLossReport returns an unused path for a loss report.
 func (d Dir) newLossReport() string {
@@ -51,7 +33,7 @@ func (d Dir) newLossReport() string {
 // reportLoss appends lines to the loss report of a batch. It fails only if the report cannot be created: on a full
 // disk the report stays empty, which still shows in the status and must not hold the delivery up.
 func (d Dir) reportLoss(b *batch, lines string) error {
-	f, err := os.OpenFile(d.join(lossPrefix+filepath.Base(b.dir)+".txt"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+	f, err := os.OpenFile(d.join(lossPrefix+b.stamp()+".txt"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
 		return fsapi.Wrap(fsapi.IO, err, "write a loss report")
 	}
@@ -85,72 +67,58 @@ func (d Dir) refusedFiles() (paths []string) {
 	return paths
 }
 
-// open turns the dirty marker of an earlier mount, if there is one, into a loss report, and creates a clean marker.
-func (m *lossMarker) open() error {
-	if err := os.Rename(m.dir.join(dirtyName), m.dir.newLossReport()); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	m.write(cleanName, markerText)
-	return nil
-}
-
-// write overwrites the marker in place, which needs no new space. Errors are ignored, since an empty marker works, too.
-func (m *lossMarker) write(name, text string) {
-	if f, err := os.OpenFile(m.dir.join(name), os.O_WRONLY|os.O_CREATE, 0o600); err == nil {
-		_, _ = f.Write(append([]byte(text), bytes.Repeat([]byte{' '}, max(markerBytes-len(text), 0))...))
-		_ = f.Close()
-	}
-}
-
-// set makes the marker dirty. Call it after a change, before acknowledging that change. It does not sync.
-func (m *lossMarker) set() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if !m.dirty {
-		m.dirty = true
-		if os.Rename(m.dir.join(cleanName), m.dir.join(dirtyName)) != nil {
-			m.write(dirtyName, markerText)
-		}
-		chans.Wake(m.wakeup)
-	}
-}
-
-// update clears the marker unless changes are at risk, and reports whether it is clear.
-func (m *lossMarker) update() bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.dirty && !m.atRisk() {
-		m.clearLocked()
-	}
-	return !m.dirty
-}
-
-func (m *lossMarker) clearLocked() {
-	m.dirty = false
-	_ = os.Rename(m.dir.join(dirtyName), m.dir.join(cleanName)) // on failure the next mount warns needlessly
-}
-
-// run updates the marker while it is set, until ctx ends.
-func (m *lossMarker) run(ctx context.Context) {
-	for clock.Sleep(ctx, clock.Real, markerPoll) == nil {
-		if m.update() {
-			select {
-			case <-m.wakeup:
-			case <-ctx.Done():
+// lossStatus returns the reports and the refused files.
+func (d Dir) lossStatus() api.OfflineStatus {
+	s := api.OfflineStatus{Lost: d.lossReports(), Refused: d.refusedFiles()}
+	for _, report := range s.Lost {
+		text, _ := os.ReadFile(report) // the status still names the report
+		for line := range strings.Lines(string(text)) {
+			quoted, _ := strconv.QuotedPrefix(line[max(strings.IndexByte(line, '"'), 0):])
+			if path, err := strconv.Unquote(quoted); err == nil {
+				s.LostFiles = addNamed(s.LostFiles, path)
 			}
 		}
 	}
+	return s
 }
 
-// close records how the mount has ended. lost is nil if nothing is lost.
-func (m *lossMarker) close(lost error) {
-	m.set()
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if lost == nil {
-		m.clearLocked()
-	} else {
-		m.write(dirtyName, markerText+lost.Error()+"\n")
+func addNamed(paths []string, path string) []string {
+	if len(paths) >= maxNamed || slices.Contains(paths, path) {
+		return paths
 	}
-	_ = osfs.OS{}.SyncDir(string(m.dir)) // on failure the file system still writes it back soon
+	return append(paths, path)
+}
+
+// setAside writes the data of an undeliverable entry, unencrypted, into the directory refusedName.
+func (d Dir) setAside(b *batch, e *entry) error {
+	dir, name := filepath.Join(d.join(refusedName), fmt.Sprint(b.stamp(), "-", uint64(e.Ino))), e.name()
+	if e.needsServer() || e.Damaged {
+		name = namesake.Mark(name, partialMark)
+	}
+	if err := osfs.MkdirSynced(osfs.OS{}, dir, 0o700); err != nil {
+		return err
+	}
+	if err := storeWrites(filepath.Join(dir, name), append(writes{{Data: e.Base}}, e.writes...)); err != nil {
+		return errors.Join(err, os.RemoveAll(dir))
+	}
+	return osfs.OS{}.SyncDir(dir)
+}
+
+func storeWrites(name string, all writes) error {
+	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	defer f.Close() // Sync reports a failure
+	for _, w := range all {
+		if w.Size != nil {
+			err = f.Truncate(*w.Size)
+		} else {
+			_, err = f.WriteAt(w.Data, w.Off)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return f.Sync()
 }

@@ -4,160 +4,241 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"os"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/remote"
 )
 
-const lockName = "lock"
+// Disk says where a mount keeps its state.
+type Disk struct {
+	Dir Dir // "": nowhere, so closing a file waits for the server
+	// KeyFile has the key that encrypts unsent changes. It is created if missing, and several mounts may share it.
+	// If it is "", the key is in Dir. A Dir that has a key keeps that one.
+	KeyFile string
+}
 
 // FS is a remote.FS with a disk tier. Safe for concurrent use.
 type FS struct {
 	vfs.FS // session, without its optional interfaces, whose calls would bypass the disk tier
 
 	session   *remote.FS
-	log       *slog.Logger
-	lock      io.Closer
+	soft      bool
+	lock      io.Closer // nil without a Dir
 	locations locations
 	shadows   shadows
 	spool     spool
 	cache     cache
 	marker    lossMarker
 
-	slowUntil atomic.Int64  // Unix nanoseconds: see callWithTimeout
-	spooledAt atomic.Uint64 // the value of remote.Presence.Connections when unsaved changes were last spooled
+	slowUntil atomic.Int64 // Unix nanoseconds: see callWithTimeout
 	unwatch   func()
 	stop      context.CancelFunc
 	running   sync.WaitGroup
 }
 
-// Open opens a session as remote.Open does, with its disk tier in dir. o.Soft and o.LocalUser must be set. It
-// returns fsapi.Busy if another FS uses dir.
-func Open(ctx context.Context, dir Dir, o remote.Options) (*FS, error) {
-	fs := &FS{log: cmp.Or(o.Log, slog.New(slog.DiscardHandler))}
-	for _, name := range []string{spoolName, cacheName} {
-		if err := osfs.MkdirSynced(osfs.OS{}, dir.join(name), 0o700); err != nil {
-			return nil, fsapi.Wrap(fsapi.IO, err, "make the directory for unsent and offline files")
+// Open opens a session as remote.Open does, and delivers what earlier mounts have left on the disk. o.Soft enables
+// the cache, and needs disk.Dir and o.LocalUser. Open returns fsapi.Busy if another FS uses the directory, and
+// fsapi.Corrupt if it has changes that cannot be read.
+func Open(ctx context.Context, disk Disk, o remote.Options) (*FS, error) {
+	fs := newFS(disk, &o)
+	if disk.Dir != "" {
+		if err := fs.openDisk(); err != nil {
+			return nil, err
 		}
-	}
-	var err error
-	if fs.lock, err = (osfs.OS{}).Lock(dir.join(lockName)); err != nil {
-		return nil, fsapi.Wrap(fsapi.Busy, err, "another mount uses "+string(dir))
-	}
-	opened := make(chan struct{})
-	o.OnDisconnect = func() {
-		<-opened
-		fs.spool.outages.Add(1)
-		fs.spoolUnsaved()
-		fs.spooledAt.Store(fs.session.Presence.Connections())
 	}
 	revoked := o.OnRevoked
 	o.OnRevoked = func() {
-		<-opened
 		fs.Refresh() // the server refuses the pass, which then deletes the cached copies
 		if revoked != nil {
 			revoked()
 		}
 	}
-	fs.spool = spool{dir: dir, log: fs.log, wakeup: make(chan struct{}, 1)}
-	fs.marker = lossMarker{dir: dir, atRisk: fs.atRisk, wakeup: make(chan struct{}, 1)}
-	if err = errors.Join(fs.marker.open(), fs.spool.load()); err == nil {
-		fs.session, err = remote.Open(ctx, o)
-	}
-	if errors.Is(err, fsapi.Unauthorized) { // access is revoked: a later offline start must not show the cached files
-		err = errors.Join(err, os.RemoveAll(dir.join(cacheName)))
+	o.Spool = &fs.spool
+	session, err := remote.Open(ctx, o)
+	if fs.soft && errors.Is(err, fsapi.Unauthorized) { // access is revoked: a later offline start must not show the cached files
+		err = errors.Join(err, os.RemoveAll(disk.Dir.join(cacheName)))
 	}
 	if err != nil {
-		return nil, errors.Join(err, fs.lock.Close())
+		return nil, errors.Join(err, fs.closeDisk(nil))
 	}
-	defer close(opened)
-	fs.FS = fs.session
-	user := &fsapi.Cred{Uid: o.LocalUser.Uid, Gid: o.LocalUser.Gid}
-	fs.locations.init(fs.session, fs.marker.set)
-	fs.cache.load(dir, user)
-	fs.spool.replayer = replayer{session: fs.session, locations: &fs.locations, cred: user, host: o.Host, dir: dir}
-	fs.unwatch = fs.session.Watch(func(c fsapi.Change) {
+	fs.FS, fs.session, fs.spool.session = session, session, session
+	fs.locations.init(session, fs.marker.set)
+	fs.unwatch = session.Watch(func(c fsapi.Change) {
 		fs.locations.apply(&c)
 		fs.cache.apply(&c)
 	})
 	background, stop := context.WithCancel(context.Background())
 	fs.stop = stop
-	fs.running.Go(func() { fs.spool.run(background) })
-	fs.running.Go(func() { fs.cache.run(background, fs.session) })
-	fs.running.Go(func() { fs.marker.run(background) })
+	fs.running.Go(func() { fs.spool.runDelivery(background) })
+	fs.running.Go(func() { fs.runCheckpoints(background) })
+	if fs.soft {
+		fs.running.Go(func() { fs.cache.run(background, session) })
+	}
 	return fs, nil
 }
 
-// atRisk reports whether acknowledged changes are only in memory, or lost. It checks the session before the
-// spool, in the direction in which changes move, so that it cannot miss one in transit.
-func (fs *FS) atRisk() bool {
-	unsaved := &fs.session.Unsaved
-	notSpooled := unsaved.Any() && fs.spooledAt.Load() != fs.session.Presence.Connections()
-	return notSpooled || unsaved.Lost() != nil || len(fs.spool.onlyInMemory()) > 0
+func newFS(disk Disk, o *remote.Options) *FS {
+	fs := &FS{soft: o.Soft != 0}
+	fs.spool = spool{
+		dir: disk.Dir, host: o.Host, soft: fs.soft, log: cmp.Or(o.Log, slog.New(slog.DiscardHandler)), describe: fs.describe,
+		sendSoon: make(chan struct{}, 1), saveSoon: make(chan struct{}, 1), journal: journal{dir: disk.Dir, keyFile: disk.KeyFile},
+		journaled: map[fsapi.Ino]bool{},
+	}
+	if o.LocalUser != nil {
+		fs.spool.journal.owner = writer{Uid: o.LocalUser.Uid, Gid: o.LocalUser.Gid}
+	}
+	fs.marker = lossMarker{dir: disk.Dir, wakeup: fs.spool.saveSoon}
+	fs.shadows.enabled = fs.soft
+	fs.cache.init()
+	return fs
 }
 
-// spoolUnsaved adds the session's unsaved changes to the spool, which writes them to disk in the background.
-func (fs *FS) spoolUnsaved() {
-	if b := newBatch(fs.spool.dir, fs.session.Unsaved.List(), &fs.locations); b != nil {
-		for _, e := range b.index.Entries {
-			if e.Made == nil && (!e.Truncated || e.Floor > 0) { // otherwise the writes make up the whole file
-				e.Base = fs.shadows.get(e.Ino)
-			}
+func (fs *FS) openDisk() (err error) {
+	dir := fs.spool.dir
+	deepest := string(dir)
+	if fs.soft {
+		deepest = dir.join(cacheName)
+	}
+	if err := osfs.MkdirSynced(osfs.OS{}, deepest, 0o700); err != nil {
+		return fsapi.Wrap(fsapi.IO, err, "make the directory for unsent and offline files")
+	}
+	if fs.lock, err = (osfs.OS{}).Lock(dir.join(lockName)); err != nil {
+		return fsapi.Wrap(fsapi.Busy, err, "another mount uses "+string(dir))
+	}
+	if err = fs.marker.open(); err == nil {
+		err = fs.spool.load()
+	}
+	if err != nil {
+		return errors.Join(err, fs.lock.Close())
+	}
+	if fs.soft {
+		fs.cache.load(dir, fs.spool.journal.owner.cred())
+	}
+	return nil
+}
+
+// closeDisk releases the directory. lost is nil unless changes were only in memory.
+func (fs *FS) closeDisk(lost error) error {
+	if fs.lock == nil {
+		return nil
+	}
+	fs.marker.close(lost)
+	if !fs.soft && lost == nil {
+		fs.spool.dir.removeIfUnused()
+	}
+	return fs.lock.Close()
+}
+
+// describe turns a session's changes into entries. It does not call the session.
+func (fs *FS) describe(unsaved []remote.UnsavedInode) (entries []*entry) {
+	for i := range unsaved {
+		e := newEntry(&unsaved[i])
+		if len(e.Ranges) > 0 && e.needsServer() {
+			e.Base = fs.shadows.get(e.Ino)
 		}
-		b.discards = fs.session.Unsaved.Discards()
-		fs.spool.add(b)
+		entries = append(entries, e)
+	}
+	fs.locations.describe(entries)
+	return entries
+}
+
+// checkpoint updates the journal and the marker, and reports whether the end of the process would lose nothing.
+func (fs *FS) checkpoint() bool {
+	return fs.marker.update(func() bool {
+		complete, err := fs.spool.save(storeInterval)
+		return complete && err == nil
+	})
+}
+
+// runCheckpoints calls checkpoint while the session has changes, until ctx ends.
+func (fs *FS) runCheckpoints(ctx context.Context) {
+	for ctx.Err() == nil {
+		if !fs.checkpoint() {
+			_ = clock.Sleep(ctx, clock.Real, savePoll)
+			continue
+		}
+		var again <-chan time.Time
+		if fs.spool.journals(0) { // the session does not tell when it has committed
+			again = time.After(time.Second)
+		}
+		select {
+		case <-fs.spool.saveSoon:
+			_ = clock.Sleep(ctx, clock.Real, savePoll)
+		case <-again:
+		case <-ctx.Done():
+		}
 	}
 }
 
-// Close saves everything at the server, or else in the spool, and ends the session. It fails if something is
-// lost. ctx bounds the wait for the server.
+// Close saves everything at the server, or else on the disk, and ends the session. ctx bounds the wait for the server.
+// It returns fsapi.Lost if the mount has lost changes, or is a hard mount that leaves some to the next.
 func (fs *FS) Close(ctx context.Context) error {
+	ctx, giveUp := context.WithCancel(ctx)
+	defer giveUp()
+	unsent := fs.session.Unsaved.Commit(ctx)
+	if unsent != nil {
+		defer time.AfterFunc(byeTimeout, giveUp).Stop()
+	}
 	fs.stop()
 	fs.running.Wait()
 	fs.unwatch()
-	if fs.session.Presence.Connected() {
-		fs.spool.drain(ctx)
-	}
-	var err error
-	if fs.session.Unsaved.Commit(ctx) == nil {
-		err = fs.session.Close(ctx)
-	} else {
-		fs.spoolUnsaved()
-		err = fs.session.Unsaved.Lost()
-		now, cancel := context.WithCancel(ctx)
-		cancel()
-		_ = fs.session.Close(now) // the changes that Close reports as lost are in the spool
-	}
+	closeErr := fs.session.Close(ctx)
 	fs.cache.saveMoved()
-	err = errors.Join(err, fs.spool.close())
-	fs.marker.close(err)
-	return errors.Join(err, fs.lock.Close())
+	_, lost := fs.spool.save(0)
+	if lost != nil && fs.soft {
+		_ = os.RemoveAll(fs.spool.dir.join(cacheName)) // the server has all of it, and the journal needs the space
+		_, lost = fs.spool.save(0)
+	}
+	var kept error
+	switch s := fs.spool.status(); {
+	case s.UnsentFiles == 0:
+		lost = nil
+	case lost != nil:
+		lost = fmt.Errorf("the changes of %q are lost: %w", s.UnsentPaths, lost)
+	case !fs.soft:
+		kept = fsapi.Errorf(fsapi.Lost, "the changes of %s could not be saved on the server (%v): they are kept in %s, and the next mount of this volume sends them",
+			someOf(s.UnsentPaths), unsent, fs.spool.dir)
+	}
+	fs.spool.closeJournal()
+	earlier := fs.spool.lossError()
+	return errors.Join(closeErr, lost, kept, earlier, fs.closeDisk(lost))
 }
 
-// CanClose returns fsapi.Lost if Close would lose spooled changes because they cannot be written to the local disk.
-func (fs *FS) CanClose() error { return fs.spool.storeAgain(0) }
+// CanClose returns fsapi.Lost if Close would lose changes because they cannot be written to the local disk. For a hard
+// mount it ignores those that Close waits for.
+func (fs *FS) CanClose() error {
+	if !fs.soft && fs.spool.status().UnsentError == "" {
+		return nil
+	}
+	_, err := fs.spool.save(0)
+	return err
+}
 
 // Commit makes all changes durable on the server, those in the spool included. It fails if any cannot be
-// delivered, or if the session has lost changes.
+// delivered, or if the mount has lost changes.
 func (fs *FS) Commit(ctx context.Context) error {
 	if err := fs.session.Unsaved.Commit(ctx); err != nil {
 		return err
 	}
-	return cmp.Or(fs.session.Unsaved.Lost(), fs.spool.flush(ctx, 0))
+	fs.checkpoint()
+	return fs.spool.lossError()
 }
 
 // Volume calls remote.FS.Volume.
 func (fs *FS) Volume() string { return fs.session.Volume() }
 
-// Session returns the underlying session. Changes that are made directly through it are not spooled.
+// Session returns the underlying session. Programs must not change files through it.
 func (fs *FS) Session() *remote.FS { return fs.session }
 
 // Contended calls remote.FS.Contended.
@@ -165,12 +246,9 @@ func (fs *FS) Contended(ino fsapi.Ino) bool { return fs.session.Contended(ino) }
 
 // Status returns the state of the spool and the cache. It does not wait for the server.
 func (fs *FS) Status() api.OfflineStatus {
-	fs.marker.update()
+	fs.checkpoint()
 	s := fs.spool.status()
 	s.Away = fs.session.Presence.Away()
-	if err := fs.session.Unsaved.Lost(); err != nil {
-		s.UnsentError = err.Error()
-	}
 	fs.cache.mu.Lock()
 	defer fs.cache.mu.Unlock()
 	s.Folders, s.Limit, s.Refreshed = fs.cache.folders, fs.cache.limit, fs.cache.top.Refreshed
@@ -178,5 +256,12 @@ func (fs *FS) Status() api.OfflineStatus {
 }
 
 // Refresh requests a full pass, which reads the Settings again and compares the cache with the server, if that
-// is reachable. The channel is closed after the pass, and never if the FS is closed first.
-func (fs *FS) Refresh() <-chan struct{} { return fs.cache.requestPass() }
+// is reachable. The channel is closed after the pass, and never if the FS is closed first. A hard mount has no pass.
+func (fs *FS) Refresh() <-chan struct{} {
+	if fs.soft {
+		return fs.cache.requestPass()
+	}
+	done := make(chan struct{})
+	close(done)
+	return done
+}

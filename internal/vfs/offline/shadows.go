@@ -14,6 +14,8 @@ import (
 // a shadow, a conflict copy is exactly this computer's version of the file. Without one, it is this computer's
 // writes on top of another client's version. It is safe for concurrent use.
 type shadows struct {
+	enabled bool // only on a soft mount: a shadow costs a read at each open, and conflicts are rare elsewhere
+
 	mu    sync.Mutex
 	files lru.Cache[fsapi.Ino, []byte] // guarded by mu
 }
@@ -28,7 +30,7 @@ const (
 // cannot read gets no shadow.
 func (s *shadows) open(ctx context.Context, fs vfs.FS, c *fsapi.Cred, a *fsapi.Attr) {
 	s.drop(a.Ino)
-	if a.Size > maxShadow {
+	if !s.enabled || a.Size > maxShadow {
 		return
 	}
 	content := make([]byte, a.Size)

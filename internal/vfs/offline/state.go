@@ -23,6 +23,8 @@ const (
 	settingsName = "settings.json"
 	cacheName    = "cache"
 	spoolName    = "unsent"
+	keyName      = "key"
+	lockName     = "lock"
 	refusedName  = "refused"
 )
 
@@ -62,9 +64,9 @@ func (d Dir) SaveSettings(s Settings) error {
 
 // Status returns the state of the spool of a Dir that is not mounted. Unlike FS.Status, it lists no folders.
 func (d Dir) Status() (api.OfflineStatus, error) {
-	s := spool{dir: d}
-	err := s.load()
-	st := s.status()
+	batches, err := (&journal{dir: d}).load(false)
+	st := d.lossStatus()
+	countUnsent(&st, batches)
 	if _, statErr := os.Stat(d.join(dirtyName)); statErr == nil {
 		st.Lost = append(st.Lost, d.join(dirtyName))
 	}
@@ -80,15 +82,17 @@ func (d Dir) Remove() (left string, err error) {
 	for _, report := range d.lossReports() {
 		err = errors.Join(err, os.Remove(report))
 	}
-	s := spool{dir: d}
-	err = errors.Join(err, s.load())
-	for _, b := range s.batches {
-		for _, e := range b.index.Entries {
-			err = errors.Join(err, s.setAside(b, e))
+	err = errors.Join(err, d.extract())
+	aside, _ := os.ReadDir(d.join(refusedName))
+	for _, e := range aside {
+		if e.IsDir() {
+			_ = os.Remove(filepath.Join(d.join(refusedName), e.Name())) // it fails unless the user has taken the file
 		}
 	}
-	_ = os.Remove(d.join(spoolName)) // these fail unless they are empty
-	_ = os.Remove(d.join(refusedName))
+	if d.removeEmptySpool() {
+		_ = os.Remove(d.join(keyName))
+	}
+	_ = os.Remove(d.join(refusedName)) // these fail unless they are empty
 	_ = os.Remove(string(d))
 	for _, dir := range []string{string(d), d.join(refusedName)} {
 		if osfs.MayExist(osfs.OS{}, dir) {
@@ -96,6 +100,44 @@ func (d Dir) Remove() (left string, err error) {
 		}
 	}
 	return left, fsapi.Wrap(fsapi.IO, err, "clear "+string(d))
+}
+
+// extract sets the unsent files aside, and then deletes the journal.
+func (d Dir) extract() error {
+	j := journal{dir: d}
+	batches, err := j.load(true)
+	if err != nil {
+		return err
+	}
+	for _, b := range batches {
+		for _, e := range b.Entries {
+			isNewFile := e.Made != nil && e.Made.Type == fsapi.TypeRegular && !e.Removed
+			if len(e.Ranges) == 0 && !isNewFile {
+				continue
+			}
+			if err := d.setAside(b, e); err != nil {
+				return err
+			}
+		}
+	}
+	return j.clear()
+}
+
+// removeEmptySpool reports whether nothing is left that needs the key.
+func (d Dir) removeEmptySpool() bool {
+	err := os.Remove(d.join(spoolName))
+	return err == nil || errors.Is(err, fs.ErrNotExist)
+}
+
+// removeIfUnused deletes the Dir of a hard mount that leaves no changes or reports. The caller has its lock. What cannot
+// be deleted only takes space.
+func (d Dir) removeIfUnused() {
+	if s := d.lossStatus(); len(s.Lost)+len(s.Refused) > 0 || !d.removeEmptySpool() {
+		return
+	}
+	for _, name := range []string{keyName, cleanName, refusedName, lockName, ""} {
+		_ = os.Remove(d.join(name))
+	}
 }
 
 // saveRecord and loadRecord use gob, since JSON would change names that are not UTF-8.

@@ -38,6 +38,7 @@ type laptop struct {
 	// allowance, if positive, is how many bytes it can send before it is out.
 	allowance atomic.Int64
 	revoked   atomic.Bool
+	hasLost   bool
 	// These are of the next boot.
 	user remote.LocalUser
 	soft time.Duration
@@ -77,7 +78,7 @@ func newLaptop(t *testing.T) *laptop {
 func (l *laptop) boot() {
 	l.Helper()
 	var err error
-	l.FS, err = offline.Open(l.Context(), l.dir, l.options())
+	l.FS, err = offline.Open(l.Context(), offline.Disk{Dir: l.dir}, l.options())
 	l.ok(err)
 }
 
@@ -99,7 +100,16 @@ func (l *laptop) options() remote.Options {
 	return o
 }
 
-func (l *laptop) shutDown() { l.ok(l.Close(context.Background())) }
+// shutDown requires that the end of the mount fails if, and only if, the test has said that it lost something.
+func (l *laptop) shutDown() {
+	l.Helper()
+	if err := l.Close(context.Background()); l.hasLost {
+		l.fails("the end of the mount", err, fsapi.Lost)
+	} else {
+		l.ok(err)
+	}
+	l.hasLost = false
+}
 
 func (l *laptop) leave() {
 	l.out.Store(true)
@@ -174,7 +184,7 @@ func (r *rig) cat(fs vfs.FS, at string) (string, error) {
 	return string(buf[:n]), errors.Join(err, f.Close())
 }
 
-var conflictMark = regexp.MustCompile(`\(conflict laptop [0-9-]{10} [0-9]{4}\)`)
+var conflictMark = regexp.MustCompile(`\(conflict laptop [0-9-]{10} [0-9]{4}`)
 
 // has fails unless the server has exactly these files, by path.
 func (r *rig) has(want map[string]string) {
@@ -191,7 +201,7 @@ func (r *rig) has(want map[string]string) {
 				walk(path.Join(at, name), a.Ino)
 				continue
 			}
-			got[conflictMark.ReplaceAllString(path.Join(at, name), "(conflict)")], err = r.cat(r.local, path.Join(at, name))
+			got[conflictMark.ReplaceAllString(path.Join(at, name), "(conflict")], err = r.cat(r.local, path.Join(at, name))
 			r.ok(err)
 		}
 	}
@@ -203,7 +213,7 @@ func (r *rig) has(want map[string]string) {
 func TestConformanceWithDiskTier(t *testing.T) {
 	vfstest.Run(t, func(t *testing.T) vfs.FS {
 		start, r := time.Now(), newRig(t)
-		fs, err := offline.Open(t.Context(), offline.Dir(t.TempDir()), remote.Options{
+		fs, err := offline.Open(t.Context(), offline.Disk{Dir: offline.Dir(t.TempDir())}, remote.Options{
 			Dial: r.dial, Soft: harness.Timeout, LocalUser: &remote.LocalUser{}, SinceBoot: func() time.Duration { return time.Hour + time.Since(start) },
 		})
 		r.ok(err)
@@ -341,6 +351,7 @@ func TestUnsentNewFiles(t *testing.T) {
 			if sessionLost {
 				l.loseSession()
 				l.mkdir(l.local, top, "sub")
+				l.hasLost = true // its mode
 				l.save(l.local, "/a/b/top/sub/taken", "theirs")
 				want["/a/b/top/sub/taken"], want["/a/b/top/sub/taken (conflict)"] = "theirs", "my taken"
 			}
@@ -361,6 +372,7 @@ func TestUnsentFileIsRefused(t *testing.T) {
 	l.ok(errors.Join(l.local.Unlink(t.Context(), fsapi.Root, docs, "essay"), l.local.Rmdir(t.Context(), fsapi.Root, fsapi.RootIno, "docs")))
 	l.save(l.local, "/docs", "a file")
 	l.comeHome()
+	l.hasLost = true
 	refused := l.Status().Refused
 	if len(refused) != 1 || filepath.Base(refused[0]) != "essay" {
 		t.Fatalf("refused: %q", refused)

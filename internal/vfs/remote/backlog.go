@@ -15,8 +15,8 @@ import (
 )
 
 // backlog queues the changes that were acknowledged under the directory lease but not yet by the server. They are sent in order,
-// one batch at a time. After the reply, a batch's names are durable and its data is in the replay buffer. If a change fails, all
-// later ones are dropped and fsync reports the loss (D6). All fields but wakeup are guarded by dirLease.mu.
+// one batch at a time. After the reply, a batch's names are durable and its data is in the replay buffer. If a change fails, it
+// goes to the spool with all later ones, which may depend on it. All fields but wakeup are guarded by dirLease.mu.
 type backlog struct {
 	wakeup chan struct{} // capacity 1; wakes the sender
 
@@ -30,10 +30,6 @@ type backlog struct {
 	batch      *message.Deferred // the in-flight prefix of list; nil: none
 	batches    uint64            // counts them
 	generation uint64            // dirLease.generation when batch was made
-
-	lost       map[fsapi.Ino]error // files and directories whose next fsync must report a loss (D6)
-	damaged    map[fsapi.Ino]error // those files of lost that lack writes, until a rename or link has failed for that
-	unreported error               // a loss that Syncfs or Close must report
 }
 
 // deferredChange is a change in the backlog.
@@ -56,14 +52,9 @@ const (
 	batchChanges   = 512
 	batchBytes     = 512 << 10
 	backlogBatches = 4
-	// maxLost bounds backlog.lost. Beyond it older losses are reported by Syncfs and Close only.
-	maxLost = 1 << 16
 )
 
-func (b *backlog) init() {
-	b.wakeup, b.newest, b.lost = make(chan struct{}, 1), map[fsapi.Ino]uint64{}, map[fsapi.Ino]error{}
-	b.damaged = map[fsapi.Ino]error{}
-}
+func (b *backlog) init() { b.wakeup, b.newest = make(chan struct{}, 1), map[fsapi.Ino]uint64{} }
 
 func (b *backlog) wake() { chans.Wake(b.wakeup) }
 
@@ -104,7 +95,7 @@ func bypassesBacklog(op uint16) bool {
 	return false
 }
 
-// flushAll blocks until all earlier deferred changes are applied or lost.
+// flushAll blocks until all earlier deferred changes are applied or handed over.
 func (d *dirLease) flushAll(ctx context.Context) error {
 	if d.disabled() {
 		return nil
@@ -254,7 +245,7 @@ func (d *dirLease) sendBatch(l *link) error {
 	b.list, b.batch = slices.Delete(b.list, 0, applied), nil
 	switch {
 	case applied < len(q.Changes):
-		d.discardLocked(cmp.Or(err, errors.New(a.Failure)))
+		d.fs.Unsaved.handOverLocked(nil, true, cmp.Or(err, errors.New(a.Failure)))
 	case q.Release && b.generation == d.generation:
 		d.held, d.releasePending = false, false
 	}
@@ -277,7 +268,7 @@ func (d *dirLease) onAppliedLocked(ch *deferredChange, token []byte) {
 	d.retireLocked(ch, true)
 }
 
-// retireLocked forgets a change that was made, or is lost. REQUIRES d.mu.
+// retireLocked forgets a change that was made, or handed over. REQUIRES d.mu.
 func (d *dirLease) retireLocked(ch *deferredChange, applied bool) {
 	b := &d.backlog
 	b.bytes -= len(ch.Bytes)
@@ -296,13 +287,14 @@ func (d *dirLease) retireLocked(ch *deferredChange, applied bool) {
 		d.fs.cache.invalidate(d.fs.ctx, ch.Ino, afterChange)
 	case ch.file != nil:
 		if ch.file.pendingCreate = nil; ch.closed && ch.Handle != 0 {
-			_ = d.fs.closeHandle(ch.Handle, false) // it fails only if it waits
+			d.fs.closeHandle(ch.Handle)
 		}
 	}
 }
 
-// discardLocked drops the whole backlog, since each change may depend on earlier ones, and releases the lease. REQUIRES d.mu.
-func (d *dirLease) discardLocked(cause error) {
+// clearBacklogLocked forgets a backlog that was handed over, and releases the lease. The handles of the files that it
+// would have created fail with err, since the spool creates those under other numbers. REQUIRES d.mu.
+func (d *dirLease) clearBacklogLocked(err error) {
 	b := &d.backlog
 	d.releaseLocked()
 	b.batch = nil
@@ -310,31 +302,13 @@ func (d *dirLease) discardLocked(cause error) {
 	if len(b.list) == 0 {
 		return
 	}
-	err := fsapi.Errorf(fsapi.Lost, "up to %d changes of new files and directories were not synced, and are lost: %s", len(b.list), cause.Error())
-	if d.fs.o.OnDisconnect == nil || d.fs.linked.Load() { // else OnDisconnect has taken charge of them
-		d.fs.o.Log.Error("changes could not be saved", "err", err)
-		b.unreported = err
-	}
-	if len(b.lost) > maxLost {
-		clear(b.lost)
-		clear(b.damaged)
-	}
 	for _, ch := range b.list {
 		if ch.file != nil {
 			ch.file.fatalErr.Store(&err)
 		}
-		if ch.Kind == message.DeferWrite {
-			b.damaged[ch.Ino] = err
-		}
-		for _, ino := range ch.inos() {
-			if ino != 0 {
-				b.lost[ino] = err
-			}
-		}
 		d.retireLocked(ch, false)
 	}
 	b.list = nil
-	d.fs.Unsaved.discards.Add(1)
 	d.fs.cache.invalidate(d.fs.ctx, everyInode, afterMissedChanges)
 }
 
@@ -342,7 +316,7 @@ func (d *dirLease) onSessionEnded() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.held = false
-	d.discardLocked(errors.New("the server ended this mount's session after a timeout"))
+	d.releaseLocked()
 }
 
 // replay sends the backlog to a restarted server, during its grace period.
@@ -355,56 +329,10 @@ func (d *dirLease) replay(l *link) error {
 	return nil
 }
 
-// takeError returns and clears the loss that the next fsync of an inode must report.
-func (d *dirLease) takeError(ino fsapi.Ino) error {
-	if d.disabled() {
-		return nil
-	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	err := d.backlog.lost[ino]
-	delete(d.backlog.lost, ino)
-	delete(d.backlog.damaged, ino)
-	return err
-}
-
-// flushBeforeRename sends all deferred changes before a rename or link. It fails once if the source has lost writes, so that a
-// damaged file cannot replace a good one (D2). source is called only after a loss, and returns 0 if there is no source.
-func (d *dirLease) flushBeforeRename(ctx context.Context, source func() fsapi.Ino) error {
-	if d.disabled() {
-		return nil
-	}
-	d.mu.Lock()
-	b := &d.backlog
-	err := d.flushLocked(ctx, b.lastSeq)
-	none := len(b.damaged) == 0
-	d.mu.Unlock()
-	if err != nil || none {
-		return err
-	}
-	ino := source()
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	err = b.damaged[ino]
-	delete(b.damaged, ino)
-	return err
-}
-
-// sync flushes the backlog, and reports any loss since the last call.
-func (d *dirLease) sync(ctx context.Context) error {
-	err := d.flushAll(ctx)
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if err == nil {
-		err, d.backlog.unreported = d.backlog.unreported, nil
-	}
-	return err
-}
-
 // shutdown sends the backlog of an FS that is being closed. The error says what is lost.
 func (d *dirLease) shutdown(ctx context.Context) error {
 	d.release(false)
-	err := d.sync(ctx)
+	err := d.flushAll(ctx)
 	if n, _ := d.pending(); err != nil && n > 0 {
 		return fsapi.Errorf(fsapi.Lost, "%d changes of new files and directories could not be saved on the server: %s", n, err.Error())
 	}

@@ -21,6 +21,7 @@ type cachedOpen struct {
 	cred         *fsapi.Cred
 	flags        vfs.OpenFlags
 	openAttr     fsapi.Attr
+	opener       uint32      // see file.opener
 	data         []byte      // the whole content; immutable
 	stale        atomic.Bool // the file may have changed since
 	readReported atomic.Bool // message.NoticeRead was sent
@@ -134,7 +135,7 @@ func openCached(ctx context.Context, fs *FS, c *fsapi.Cred, ino fsapi.Ino, flags
 			return nil, nil //nolint:nilnil // it changes right now
 		}
 	}
-	g := &cachedOpen{fs: fs, cred: c, flags: flags, openAttr: a, data: data, opening: make(chan struct{}, 1)}
+	g := &cachedOpen{fs: fs, cred: c, flags: flags, openAttr: a, opener: vfs.CallerOf(ctx).Pid, data: data, opening: make(chan struct{}, 1)}
 	fs.cachedOpens.add(g)
 	if fs.nfsClients.excludeReaders(ino) { // again after add: this or claim.checkLocalOpens sees the other
 		return nil, g.Close()
@@ -173,6 +174,7 @@ func (o *cachedOpen) promote(ctx context.Context) (vfs.File, error) {
 	case err == nil && o.closed.Load():
 		return nil, errors.Join(o.errClosed(), f.Close())
 	case err == nil:
+		f.(*file).opener.Store(o.opener)
 		o.real = f
 		o.stale.Store(true) // it gets no more invalidations
 		o.fs.cachedOpens.remove(o)

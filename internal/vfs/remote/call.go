@@ -30,7 +30,7 @@ func (fs *FS) callInto(ctx context.Context, op uint16, q, a message.Message, int
 	head, wait := message.Marshal(q), deadlineOf(ctx, fs)
 	for l := (*link)(nil); ; {
 		var err error
-		if l, err = fs.awaitLink(ctx, l, wait); err != nil {
+		if l, err = fs.awaitTurn(ctx, l, wait); err != nil {
 			return 0, err
 		}
 		if err := contextError(ctx); err != nil {
@@ -215,8 +215,16 @@ func (o *onceCall) changesMetadata() bool {
 	return mutatingOps[o.op]
 }
 
-// onceCall is an at-most-once call. It is resent under the same slot and number until it has a reply, but never in
-// another session, or after a lock that it may depend on was lost (D13).
+// isHarmless reports whether the call changes nothing, so that a new session may repeat it.
+func (o *onceCall) isHarmless() bool {
+	if q, ok := o.req.(*message.Open); ok {
+		return q.Flags&vfs.OpenTrunc == 0
+	}
+	return o.op == message.OpSync || o.op == message.OpSyncDir
+}
+
+// onceCall is an at-most-once call. It is resent under the same slot and number until it has a reply, but a change
+// never in another session, or after a lock that it may depend on was lost (D13).
 type onceCall struct {
 	op       uint16
 	req      request
@@ -230,6 +238,8 @@ type onceCall struct {
 	onLateReply func()
 	// onResolved, if set, is called with the outcome of a cancelled call.
 	onResolved func(executed bool)
+	// precondition, if set, is called before each transmission. It may make calls. Its error ends this one.
+	precondition func(context.Context) error
 	// uninterruptible ignores cancellation once the call is sent, since the server replies at once.
 	uninterruptible bool
 
@@ -258,7 +268,7 @@ func (o *onceCall) resolve(ctx context.Context) error {
 		if o.epoch != 0 {
 			wait = nil
 		}
-		l, err := o.fs.awaitLink(ctx, o.brokenLink, wait)
+		l, err := o.fs.awaitTurn(ctx, o.brokenLink, wait)
 		if err != nil {
 			return err
 		}
@@ -273,12 +283,20 @@ func (o *onceCall) resolve(ctx context.Context) error {
 		case (mutatingOps[o.op] || o.op == message.OpOpen) && o.absences != o.fs.Presence.absences.Load(): // days may have passed since its caller saw it fail
 			o.unresolved = false
 			return ErrAway
+		case l.epoch != o.epoch && o.fs.Unsaved.spooled() && o.isHarmless():
+			o.req.Header().IsRetransmit = false
 		case l.epoch != o.epoch:
 			o.unresolved = false
 			return errOutcomeUnknown()
 		case mutatingOps[o.op] && o.fs.lostLockSince(o.pid, o.lossesAtSend):
 			o.unresolved = false
 			return fsapi.Errorf(fsapi.Lost, "this mount timed out, and another machine may now hold a lock that this program had: it is unknown whether the last change was made")
+		}
+		if o.precondition != nil {
+			if err := o.precondition(ctx); err != nil {
+				o.unresolved = o.unresolved && ctx.Err() != nil
+				return err
+			}
 		}
 		if o.via != nil {
 			if err := o.via.checkUsable(); err != nil {

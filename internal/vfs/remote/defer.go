@@ -173,6 +173,7 @@ func (d *dirLease) write(ctx context.Context, f *file, p []byte, off int64) bool
 	if f.creator == nil || f.flags&vfs.OpenAppend != 0 || off > smallFileBytes-n || !d.underLease(ctx, covered) || d.fs.replay.reserve(ctx, f.inode, n) != nil {
 		return false
 	}
+	f.inode.noteLockHolders(ctx)
 	pending := &pendingWrite{off: off, end: off + n, data: append(make([]byte, 0, n), p...)}
 	if !d.lockForChange(ctx, f.creator, 0, covered) {
 		d.fs.replay.release(n)

@@ -158,10 +158,13 @@ func (d *dir) Sync(ctx context.Context) error {
 	}
 	d.fs.dirLease.releaseIfCovers(d.ino)
 	err := d.fs.callOnce(ctx, message.OpSyncDir, &message.Sync{Handle: d.handle}, &message.Empty{})
+	if err == nil {
+		err = d.fs.Unsaved.deliver(ctx, d.ino)
+	}
 	if errors.Is(err, fsapi.Interrupted) { // the caller asks again, or has gone
 		return err
 	}
-	return cmp.Or(d.fs.dirLease.takeError(d.ino), err)
+	return cmp.Or(d.fs.Losses.takeForSync(d.ino), err)
 }
 
 // Close implements vfs.Dir.
@@ -172,5 +175,6 @@ func (d *dir) Close() error {
 	d.fs.mu.Lock()
 	delete(d.fs.dirs, d.handle)
 	d.fs.mu.Unlock()
-	return d.fs.closeHandle(d.handle, false)
+	d.fs.closeHandle(d.handle)
+	return nil
 }

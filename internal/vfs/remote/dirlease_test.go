@@ -52,7 +52,15 @@ func unpack(ctx context.Context, fs vfs.FS, dir fsapi.Ino, name, text string) (f
 		a, err = fs.Setattr(ctx, mounted, a.Ino, vfs.SetAttr{Mode: new(uint32(0o644)), Mtime: new(time.Unix(1e9, 0))})
 	}
 	_, stat := fs.Getattr(ctx, dir)
-	return a, errors.Join(err, f.Flush(ctx, vfs.LockOwner{}), f.Close(), stat)
+	return a, errors.Join(err, closeEarly(ctx, fs, f), stat)
+}
+
+// closeEarly closes a file as a mount with a spool does. The Flush of a bare session would make it durable.
+func closeEarly(ctx context.Context, fs vfs.FS, f vfs.File) (err error) {
+	if _, bare := fs.(*remote.FS); !bare {
+		err = f.Flush(ctx, vfs.LockOwner{})
+	}
+	return errors.Join(err, f.Close())
 }
 
 func (r *rig) unpack(fs vfs.FS, dir fsapi.Ino, name string) fsapi.Attr {
@@ -367,7 +375,7 @@ func TestLostWritesReplaceNothing(t *testing.T) {
 				a, f, err := fs.Create(ctx, mounted, dir, "new", vfs.NewNode{Mode: 0o644}, rw)
 				r.ok(err)
 				time.Sleep(100 * time.Millisecond) // the batch with the create is under way
-				r.ok(errors.Join(failure(f.WriteAt(ctx, []byte("newer"), 0)), f.Flush(ctx, vfs.LockOwner{}), f.Close()))
+				r.ok(errors.Join(failure(f.WriteAt(ctx, []byte("newer"), 0)), f.Close()))
 				cold.freeze()
 				close(goOn)
 				synctest.Wait()

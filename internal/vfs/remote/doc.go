@@ -9,14 +9,14 @@
 // got no reply; the server detects those that it had executed. Every reply from the old connection is applied to the
 // client's state before the reclaim begins.
 //
-// With Options.Soft they fail instead, once the server has been unreachable for that long. Package offline keeps the
-// unsaved changes of such an FS on a disk.
+// With Options.Soft they fail instead, once the server has been unreachable for that long.
 //
 // A cancelled call may still be executed. Its outcome is resolved in the background, and changes that must follow it wait.
 //
 // The server may revoke locks of a client that was silent for long. The locked files then fail at every use, as do the
-// in-flight changes of their programs. If it has ended the whole session, unsynced writes are lost too, which the next
-// fsync of each file reports once. After the credential is revoked, every call fails with fsapi.Unauthorized.
+// in-flight changes of their programs. If it has ended the whole session, unsynced changes go to the Spool, which every
+// mount has. What does not reach its file is on record in Losses.
+// After the credential is revoked, every call fails with fsapi.Unauthorized.
 //
 // # Writes
 //

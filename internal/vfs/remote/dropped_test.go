@@ -34,10 +34,17 @@ func TestDroppedChangeIsReported(t *testing.T) {
 	remove := func(l *laptop, dir fsapi.Ino) { l.ok(l.local.Unlink(l.Context(), fsapi.Root, dir, "old")) }
 	mkdirToo := func(l *laptop, dir fsapi.Ino) { l.mkdir(l.local, dir, "new") }
 	takeName := func(l *laptop, _ fsapi.Ino) { l.save(l.local, "/a/b/d/new", "theirs") }
-	replaceParent := func(l *laptop, _ fsapi.Ino) {
+	moveParent := func(l *laptop, _ fsapi.Ino) {
 		l.ok(l.local.Rename(l.Context(), fsapi.Root, fsapi.RootIno, "a", fsapi.RootIno, "moved", 0))
 		l.save(l.local, "/a", "a file")
 	}
+	replaceParent := func(l *laptop, dir fsapi.Ino) {
+		remove(l, dir)
+		above, _, err := l.local.Parent(l.Context(), dir)
+		l.ok(errors.Join(err, l.local.Rmdir(l.Context(), fsapi.Root, above, "d")))
+		l.save(l.local, "/a/b/d", "a file")
+	}
+	unlink := func(l *laptop, dir fsapi.Ino) { l.ok(l.Unlink(l.Context(), fsapi.Root, dir, "old")) }
 	for name, c := range map[string]struct {
 		mine, theirs change
 		report       string
@@ -52,6 +59,9 @@ func TestDroppedChangeIsReported(t *testing.T) {
 		"mkdir on both sides":     {mkdir, mkdirToo, ""},
 		"mkdir, name taken":       {mkdir, takeName, `"/a/b/d/new" was not created`},
 		"mkdir, refused":          {mkdir, replaceParent, `refused to create or change "/a/b/d/new"`},
+		"mkdir, parent moved":     {mkdir, moveParent, ""},
+		"unlink":                  {unlink, nothing, ""},
+		"unlink, overwritten":     {unlink, overwrite, `"/a/b/d/old" was not removed`},
 		"same symlink":            {link, func(l *laptop, dir fsapi.Ino) { symlink(l, l.local, dir, "mine") }, ""},
 		"other symlink":           {link, func(l *laptop, dir fsapi.Ino) { symlink(l, l.local, dir, "theirs") }, "was not created"},
 	} {
@@ -66,6 +76,7 @@ func TestDroppedChangeIsReported(t *testing.T) {
 			l.loseSession()
 			c.theirs(l, dir)
 			l.comeHome()
+			l.hasLost = c.report != ""
 			var got []byte
 			for _, report := range l.Status().Lost {
 				text, err := os.ReadFile(report)

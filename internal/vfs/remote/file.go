@@ -29,6 +29,8 @@ type file struct {
 	noWait     bool // fsapi.Cred.NoWait of the opener
 	closed     atomic.Bool
 	fatalErr   atomic.Pointer[error] // fails every use, for example after a lost lock; nil: usable
+	unreported atomic.Pointer[error] // a loss that the next Sync or Flush reports; nil: none
+	opener     atomic.Uint32         // a thread; 0: unknown
 
 	stableAtServer atomic.Bool  // see verifyStable
 	flushing       sync.RWMutex // read-locked while a Flush needs the handle at the server, perhaps after it has returned
@@ -53,12 +55,26 @@ func (fs *FS) addFile(i *inode, c *fsapi.Cred, handle uint64, flags vfs.OpenFlag
 	i.setNoXattrs(o.NoXattrs)
 	i.setBase(&o.Attr)
 	if flags&(vfs.OpenWrite|vfs.OpenTrunc) != 0 {
-		i.setToken(o.Token)
+		i.mu.Lock()
+		i.token, i.writer = o.Token, new(*c)
+		i.mu.Unlock()
 	}
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	fs.files[handle] = f
 	return f
+}
+
+// handlesOf returns the open handles of a file.
+func (fs *FS) handlesOf(ino fsapi.Ino) (list []*file) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	for _, f := range fs.files {
+		if f.inode.ino == ino {
+			list = append(list, f)
+		}
+	}
+	return list
 }
 
 // Open implements vfs.FS.
@@ -120,6 +136,7 @@ func (fs *FS) openAtServer(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, fl
 		i.release()
 		return nil, 0, err
 	}
+	f.noteOpener(ctx)
 	if o.received > 0 {
 		fs.cache.invalidate(ctx, ino, afterRead)
 	}
@@ -161,6 +178,7 @@ func closeIfAbandoned(fs *FS, handle uint64) func(executed bool) {
 // Create implements vfs.FS.
 func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode, flags vfs.OpenFlags) (fsapi.Attr, vfs.File, error) {
 	if a, f, ok := fs.dirLease.create(ctx, c, dir, name, n, flags); ok {
+		f.noteOpener(ctx)
 		return a, f, nil
 	}
 	q := &message.Make{Cred: *c, Dir: dir, Name: name, Node: n, Flags: flags &^ vfs.OpenTrunc, Handle: fs.newHandle()}
@@ -173,6 +191,7 @@ func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 		return fsapi.Attr{}, nil, err
 	}
 	if flags&vfs.OpenTrunc == 0 || !a.Existed {
+		f.noteOpener(ctx)
 		return a.Attr, f, nil
 	}
 	again, err := fs.Open(ctx, c, a.Attr.Ino, flags&^vfs.OpenExcl)
@@ -344,23 +363,33 @@ func (f *file) Truncate(ctx context.Context, size int64) error {
 	return f.inode.sendWrite(ctx, pending, &onceCall{op: message.OpTruncate, via: f, req: q, reply: &a, onReply: onReply, onLateReply: onReply})
 }
 
-// Flush implements vfs.File. The server has already accepted all writes, so only releasing locks needs a call. Sync
-// reports the server's write-back errors.
+// Flush implements vfs.File. It makes the writes durable, unless the spool covers them (D33).
 func (f *file) Flush(ctx context.Context, owner vfs.LockOwner) error {
 	if f.closed.Load() {
 		return f.checkUsable()
 	}
-	var err error
+	var commitErr, unlockErr error
+	if spool := f.fs.o.Spool; f.flags&vfs.OpenWrite != 0 && (spool == nil || !spool.Covers()) {
+		commitErr = f.fs.Unsaved.CommitInode(ctx, f.inode.ino)
+	}
 	if f.inode.dropPOSIXLocks(owner) {
 		f.flushing.RLock()
-		err = f.fs.Presence.releaseAtServer(ctx, func(ctx context.Context) error {
+		unlockErr = f.fs.Presence.releaseAtServer(ctx, func(ctx context.Context) error {
 			defer f.flushing.RUnlock()
-			return f.fs.callOnce(ctx, message.OpFlush, &message.Flush{Handle: f.handle, Owner: owner}, &message.Empty{})
+			return f.unlockBy(ctx, message.OpFlush, &message.Flush{Handle: f.handle, Owner: owner})
 		})
 	}
-	if lost := f.takeError(); lost != nil {
-		return lost
+	return cmp.Or(f.takeError(), commitErr, unlockErr)
+}
+
+// unlockBy makes a call that releases locks.
+func (f *file) unlockBy(ctx context.Context, op uint16, q request) error {
+	confirm := func() {
+		i := f.fs.acquireInode(f.inode.ino) // f.inode may be forgotten by now
+		defer i.release()
+		i.confirmLocks()
 	}
+	_, err := f.fs.execute(ctx, &onceCall{op: op, req: q, reply: &message.Empty{}, onReply: confirm, onLateReply: confirm})
 	return err
 }
 
@@ -369,33 +398,32 @@ func (f *file) takeError() error {
 	if err := f.checkUsable(); err != nil {
 		return err
 	}
-	deferred := f.fs.dirLease.takeError(f.inode.ino)
-	f.inode.mu.Lock()
-	defer f.inode.mu.Unlock()
-	err := f.inode.lost[f]
-	delete(f.inode.lost, f)
-	return cmp.Or(err, deferred)
+	if err := f.unreported.Swap(nil); err != nil {
+		return *err
+	}
+	return nil
 }
 
 // Sync implements vfs.File.
 func (f *file) Sync(ctx context.Context, dataOnly bool) error {
-	f.fs.dirLease.releaseIfCovers(f.inode.ino)
+	ino := f.inode.ino
+	f.fs.dirLease.releaseIfCovers(ino)
 	if err := f.fs.dirLease.flushAll(ctx); err != nil {
 		return err
 	}
-	if err := f.takeError(); err != nil {
+	err := f.inode.commitWith(func() error {
+		_, err := f.fs.execute(ctx, &onceCall{
+			op: message.OpSync, via: f, req: &message.Sync{Handle: f.handle, DataOnly: dataOnly}, reply: &message.Empty{},
+			precondition: func(ctx context.Context) error { return f.fs.Unsaved.deliver(ctx, ino) },
+		})
+		return err
+	})
+	f.fs.cache.invalidate(ctx, ino, afterCommit)
+	if err != nil && !errors.Is(err, fsapi.Lost) { // the caller may ask again, and must then hear of a loss
 		return err
 	}
-	err := f.inode.commitWith(func() error {
-		return f.fs.callOnce(ctx, message.OpSync, &message.Sync{Handle: f.handle, DataOnly: dataOnly}, &message.Empty{})
-	})
-	f.fs.cache.invalidate(ctx, f.inode.ino, afterCommit)
-	if err == nil || errors.Is(err, fsapi.Lost) { // the session may have ended meanwhile: once is enough
-		if lost := f.takeError(); lost != nil {
-			err = lost
-		}
-	}
-	return err
+	ofHandle, ofFile := f.takeError(), f.fs.Losses.takeForSync(ino)
+	return cmp.Or(ofHandle, ofFile, err)
 }
 
 // runExclusive runs a change that the server commits at once. It blocks other writes and commits earlier ones first, so
@@ -473,45 +501,43 @@ func (f *file) Close() error {
 	delete(f.fs.files, f.handle)
 	f.fs.mu.Unlock()
 	locked := f.inode.dropFlocks(f)
-	f.inode.mu.Lock()
-	delete(f.inode.lost, f)
-	f.inode.mu.Unlock()
 	f.inode.release()
 	if f.fs.dirLease.closeUnsent(f) {
 		return nil
+	}
+	unlock := func(ctx context.Context) error {
+		return f.unlockBy(ctx, message.OpClose, &message.Range{Handle: f.handle})
 	}
 	if !f.flushing.TryLock() {
 		f.fs.running.Go(func() {
 			f.flushing.Lock()
 			defer f.flushing.Unlock()
-			_ = f.fs.closeHandle(f.handle, false) // it fails only if it waits
+			_ = unlock(f.fs.ctx) // it fails where the server has no such handle any more
 		})
 		return nil
 	}
 	defer f.flushing.Unlock()
-	return f.fs.closeHandle(f.handle, locked)
+	if locked {
+		return f.fs.Presence.releaseAtServer(f.fs.ctx, unlock)
+	}
+	f.fs.closeHandle(f.handle)
+	return nil
 }
 
-// closeHandle closes a handle at the server, in the background unless wait is set, as it must be if that releases a lock.
-func (fs *FS) closeHandle(handle uint64, wait bool) error {
-	do := func(ctx context.Context) error {
-		return fs.callOnce(ctx, message.OpClose, &message.Range{Handle: handle}, &message.Empty{})
-	}
-	if wait {
-		return fs.Presence.releaseAtServer(fs.ctx, do)
-	}
+// closeHandle closes a handle without locks at the server, in the background.
+func (fs *FS) closeHandle(handle uint64) {
 	sent := make(chan struct{})
 	fs.mu.Lock()
 	fs.closing[handle] = sent
 	fs.mu.Unlock()
 	fs.running.Go(func() {
-		_ = do(fs.ctx) // it fails where the server has no such handle any more
+		// It fails where the server has no such handle any more.
+		_ = fs.callOnce(fs.ctx, message.OpClose, &message.Range{Handle: handle}, &message.Empty{})
 		fs.mu.Lock()
 		delete(fs.closing, handle)
 		fs.mu.Unlock()
 		close(sent)
 	})
-	return nil
 }
 
 // awaitCloses waits for background closes. Otherwise the server would keep an unlinked file as still open.

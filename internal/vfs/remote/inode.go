@@ -1,6 +1,7 @@
 package remote
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -26,11 +27,16 @@ type inode struct {
 	uncommitted   []*pendingWrite // acknowledged but not known to be durable, by number; guarded by mu
 	token         []byte          // reopens the file for a replay; guarded by mu
 	locks         lockSet
-	lost          map[*file]error // files that must report a loss; guarded by mu
-	noXattrsUntil time.Time       // guarded by mu
+	noXattrsUntil time.Time // guarded by mu
 
-	base      vfs.FileVersion // of the file before uncommitted; guarded by mu
-	baseKnown bool            // only the writes in uncommitted have changed the file since; guarded by mu
+	// The fields below are for the spool.
+	btime      time.Time       // guarded by mu
+	writer     *fsapi.Cred     // of the last open for writing; nil: there was none; guarded by mu
+	lastWriter uint32          // a thread; 0: unknown; guarded by mu
+	reliesOn   []uint32        // processes under whose locks the writes were made; guarded by mu
+	handedOver bool            // the spool changes the file after base; guarded by mu
+	base       vfs.FileVersion // of the file before uncommitted; guarded by mu
+	baseKnown  bool            // only the writes in uncommitted have changed the file since; guarded by mu
 }
 
 // noXattrsTTL is how long the absence of extended attributes is cached: the kernel's attribute timeout.
@@ -69,6 +75,20 @@ type pendingWrite struct {
 	attr      fsapi.Attr // after the change; Ino is 0 where it is not known
 
 	version vfs.FileVersion // of the file after the change
+	began   time.Time       // by Options.Clock; AckedAt is by the server's
+}
+
+// newSize returns the size that the change sets, or nil.
+func (k *pendingWrite) newSize() *int64 {
+	if k.set != nil {
+		return k.set.Size
+	}
+	return k.truncateTo
+}
+
+// searchWrites finds a number in a sorted list, as slices.BinarySearch does.
+func searchWrites(list []*pendingWrite, seq uint64) (int, bool) {
+	return slices.BinarySearchFunc(list, seq, func(k *pendingWrite, seq uint64) int { return cmp.Compare(k.Seq, seq) })
 }
 
 // findInode returns an inode's state without taking a reference, or nil if it has none.
@@ -122,6 +142,7 @@ func (i *inode) beginWrite(ctx context.Context, k *pendingWrite) error {
 		return err
 	}
 	i.fetchBase(ctx)
+	i.noteLockHolders(ctx)
 	_, k.wantLease = i.fs.cache.beginFill(i.ino)
 	uninterruptible := i.fs.ctx // cached handles must be promoted even if the caller gives up
 	if i.fs.o.Soft != 0 {
@@ -145,7 +166,7 @@ func (i *inode) beginWrite(ctx context.Context, k *pendingWrite) error {
 
 // assignSeqLocked numbers a write and adds it to inFlight. REQUIRES i.mu.
 func (i *inode) assignSeqLocked(k *pendingWrite) {
-	k.Seq = i.nextSeq
+	k.Seq, k.began = i.nextSeq, i.fs.o.Clock.Now()
 	i.nextSeq++
 	i.inFlight = append(i.inFlight, k)
 	k.AckedBelow = i.ackedBelowLocked()
@@ -154,6 +175,7 @@ func (i *inode) assignSeqLocked(k *pendingWrite) {
 // sendWrite sends a write after beginWrite. o.onReply must call endWrite; on failure sendWrite does. A cancelled write
 // stays in flight until its outcome is known, so that it cannot overtake an overlapping one.
 func (i *inode) sendWrite(ctx context.Context, k *pendingWrite, o *onceCall) error {
+	o.precondition = i.followSpool
 	onResolved := o.onResolved
 	o.onResolved = func(executed bool) {
 		ref := i.fs.acquireInode(i.ino)
@@ -200,7 +222,10 @@ func (i *inode) endWrite(k *pendingWrite, keep bool) {
 		i.fs.replay.release(int64(len(k.data)))
 		return
 	}
-	at, _ := slices.BinarySearchFunc(i.uncommitted, k.Seq, func(o *pendingWrite, n uint64) int { return int(int64(o.Seq - n)) })
+	if size := k.newSize(); size != nil && *size == 0 {
+		i.fs.Losses.emptied(i.ino)
+	}
+	at, _ := searchWrites(i.uncommitted, k.Seq)
 	i.uncommitted = slices.Insert(i.uncommitted, at, k)
 	if len(i.uncommitted) == 1 || i.fs.replay.underPressure() {
 		i.fs.replay.wake()
@@ -265,5 +290,5 @@ func (i *inode) oldestUncommitted() time.Time {
 	if len(i.uncommitted) == 0 {
 		return time.Time{}
 	}
-	return i.uncommitted[0].AckedAt
+	return i.uncommitted[0].began
 }

@@ -100,7 +100,7 @@ func (p *player) useFile() string {
 		return fmt.Sprintf("read %q %s", buf[:n], kindOf(err))
 	}
 	p.files = slices.Delete(p.files, at, at+1)
-	return "close " + kindOf(errors.Join(f.Flush(p.ctx, vfs.LockOwner{}), f.Close()))
+	return "close " + kindOf(closeEarly(p.ctx, p.fs, f))
 }
 
 func (p *player) change(dir fsapi.Ino, name string, a *fsapi.Attr) string {

@@ -108,9 +108,6 @@ func (fs *FS) keepConnected(l *link) {
 		l.closeAndDrain()
 		fs.dirLease.release(false) // the next server may not know the lease
 		fs.setLink(nil, nil)
-		if fs.o.OnDisconnect != nil {
-			fs.o.OnDisconnect()
-		}
 		if fs.ctx.Err() != nil {
 			return
 		}
@@ -317,6 +314,7 @@ func (fs *FS) handshake(ctx context.Context, l *link) (w message.Welcome, first 
 		fs.onLockLoss(loss.Ino)
 		hello.AckedLoss = loss.Number
 	}
+	fs.mu.Lock()
 	if w.VolumeID != 0 {
 		fs.volumeID = w.VolumeID
 	}
@@ -324,6 +322,7 @@ func (fs *FS) handshake(ctx context.Context, l *link) (w message.Welcome, first 
 		fs.volumeCreated = w.VolumeCreated
 	}
 	hello.Session, hello.VolumeID, hello.Bulk = w.Session, fs.volumeID, true
+	fs.mu.Unlock()
 	if l.bulk, err = fs.dial(ctx, &hello, &message.Welcome{}); err != nil {
 		return w, first, err
 	}

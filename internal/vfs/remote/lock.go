@@ -170,7 +170,10 @@ func (f *file) SetLock(ctx context.Context, l vfs.Lock, wait bool) error {
 	f.inode.mu.Unlock()
 	resolved, err := f.fs.execute(ctx, &onceCall{
 		op: message.OpSetLock, req: &message.Lock{Handle: f.handle, Lock: l, Wait: wait, NoWait: f.noWait}, reply: &message.Empty{}, uninterruptible: !waits,
-		onReply: func() { f.inode.recordLock(l, f) },
+		onReply: func() {
+			f.inode.recordLock(l, f)
+			f.inode.confirmLocks()
+		},
 		onResolved: func(made bool) {
 			if made || changed {
 				f.restoreLocks(l)
@@ -236,9 +239,12 @@ func (f *file) restoreLock(h heldLock) {
 		if f.fs.call(f.fs.ctx, message.OpReopen, &message.Reopen{Handle: handle, Token: f.token}, &message.Empty{}) != nil {
 			return // the file has gone, with its locks
 		}
-		defer func() { _ = f.fs.closeHandle(handle, false) }()
+		defer f.fs.closeHandle(handle)
 	}
 	err := f.fs.callOnce(f.fs.ctx, message.OpSetLock, &message.Lock{Handle: handle, Lock: h.Lock}, &message.Empty{})
+	if err == nil {
+		f.inode.confirmLocks()
+	}
 	if h.Type == vfs.LockNone || f.fs.ctx.Err() != nil {
 		return
 	}
@@ -362,10 +368,8 @@ func (i *inode) loseLocks() (held []heldLock) {
 	for _, h := range held {
 		h.via.fatalErr.Store(&err)
 	}
-	i.fs.mu.Lock()
-	defer i.fs.mu.Unlock()
-	for _, f := range i.fs.files {
-		if f.inode == i && f.flags&vfs.OpenWrite != 0 {
+	for _, f := range i.fs.handlesOf(i.ino) {
+		if f.flags&vfs.OpenWrite != 0 {
 			f.fatalErr.Store(&err)
 		}
 	}

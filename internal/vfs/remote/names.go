@@ -2,6 +2,7 @@ package remote
 
 import (
 	"context"
+	"errors"
 	"math"
 	"slices"
 	"time"
@@ -206,11 +207,11 @@ func (fs *FS) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name stri
 
 // Link implements vfs.FS.
 func (fs *FS) Link(ctx context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name string) (fsapi.Attr, error) {
-	if err := fs.dirLease.flushBeforeRename(ctx, func() fsapi.Ino { return ino }); err != nil {
-		return fsapi.Attr{}, err
-	}
 	var a message.Attr
-	err := fs.callOnce(ctx, message.OpLink, &message.Link{Cred: *c, Ino: ino, Dir: dir, Name: name, Request: message.EncodeRequestID(c.Call.Request)}, &a)
+	q := &message.Link{Cred: *c, Ino: ino, Dir: dir, Name: name, Request: message.EncodeRequestID(c.Call.Request)}
+	_, err := fs.execute(ctx, &onceCall{op: message.OpLink, req: q, reply: &a, precondition: func(ctx context.Context) error {
+		return fs.checkWhole(ctx, ino, false)
+	}})
 	return a.Attr, err
 }
 
@@ -240,10 +241,7 @@ func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from
 	if fs.dirLease.rename(ctx, q) {
 		return nil
 	}
-	if err := fs.dirLease.flushBeforeRename(ctx, func() fsapi.Ino {
-		a, _ := fs.Lookup(ctx, c, fromDir, from) // after an error the rename itself fails
-		return a.Ino
-	}); err != nil {
+	if err := fs.dirLease.flushAll(ctx); err != nil {
 		return err
 	}
 	if err := fs.awaitCloses(ctx); err != nil {
@@ -252,7 +250,31 @@ func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from
 	fs.cache.invalidateName(ctx, toDir, to)
 	fs.cache.replacing.Add(1)
 	defer fs.cache.replacing.Add(-1)
-	return fs.callOnce(ctx, message.OpRename, q, &message.Empty{})
+	_, err := fs.execute(ctx, &onceCall{op: message.OpRename, req: q, reply: &message.Empty{}, precondition: func(ctx context.Context) error {
+		return fs.checkRename(ctx, q)
+	}})
+	return err
+}
+
+// checkRename applies checkWhole to the files that a rename moves.
+func (fs *FS) checkRename(ctx context.Context, q *message.Rename) error {
+	pending := fs.Unsaved.spooled() && fs.o.Spool.Pending() // first: the spool records a loss before it lets go
+	if !pending && !fs.Losses.anyDamaged() {
+		return nil
+	}
+	source, err := fs.Lookup(ctx, &q.Cred, q.FromDir, q.From)
+	if errors.Is(err, fsapi.NotExist) { // the server answers, perhaps from its record of the first transmission
+		return nil
+	} else if err != nil {
+		return err
+	}
+	target, err := fs.Lookup(ctx, &q.Cred, q.ToDir, q.To)
+	if err == nil && q.Flags&vfs.RenameExchange != 0 {
+		if err := fs.checkWhole(ctx, target.Ino, true); err != nil {
+			return err
+		}
+	}
+	return fs.checkWhole(ctx, source.Ino, !errors.Is(err, fsapi.NotExist))
 }
 
 // Getxattr implements vfs.FS.
@@ -342,7 +364,7 @@ func (fs *FS) BatchAndSync(ctx context.Context, c *fsapi.Cred, ops []vfs.Op, dir
 
 // Syncfs implements vfs.FS. It covers other clients' writes, too.
 func (fs *FS) Syncfs(ctx context.Context) error {
-	if err := fs.dirLease.sync(ctx); err != nil {
+	if err := fs.dirLease.flushAll(ctx); err != nil {
 		return err
 	}
 	below := map[*inode]uint64{}
@@ -356,7 +378,10 @@ func (fs *FS) Syncfs(ctx context.Context) error {
 		i.dropCommitted(n)
 		fs.cache.invalidate(ctx, i.ino, afterCommit)
 	}
-	return nil
+	if err := fs.Unsaved.deliver(ctx, everyInode); err != nil {
+		return err
+	}
+	return fs.Losses.takeForSyncfs()
 }
 
 // Parent implements vfs.FS. It is cached, since a view of a directory asks for every level at every operation.

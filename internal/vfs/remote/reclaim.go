@@ -15,20 +15,14 @@ import (
 
 // reclaim restores the FS's state at a restarted server: NFSv4 clients, handles, locks, uncommitted writes and deferred
 // changes. If the old session has ended, others may have taken the locks and changed the files. Then it only reopens
-// the handles, and reports the rest as lost (D6, D13).
+// the handles, and hands the changes over to the spool, as it does with writes that the server refuses (D13, D33).
 func (fs *FS) reclaim(l *link, ended bool) error {
-	if ended {
-		fs.dirLease.onSessionEnded()
-	}
 	fs.mu.Lock()
 	files, dirs := slices.Collect(maps.Values(fs.files)), slices.Collect(maps.Values(fs.dirs))
 	fs.mu.Unlock()
 	inodes := fs.allInodes()
 	if ended {
-		for _, i := range inodes {
-			i.discardWrites(files, fsapi.Errorf(fsapi.Lost, "the server ended this mount's session after a timeout: data written to inode %d and not synced is lost", i.ino))
-			i.loseLocks()
-		}
+		fs.onSessionEnded(inodes)
 	}
 	b := &reclaimer{l: l}
 	fs.nfsClients.resume(b, ended) // first, so that reclaimed locks are attributed to them
@@ -40,6 +34,9 @@ func (fs *FS) reclaim(l *link, ended bool) error {
 	forEachParallel(inodes, func(i *inode) { b.reclaimInode(i) })
 	if err := b.linkError(); err != nil {
 		return err
+	}
+	if len(b.refused) > 0 {
+		fs.Unsaved.handOver(b.refused, false, b.refusal)
 	}
 	if err := fs.dirLease.replay(l); err != nil {
 		return err
@@ -64,26 +61,17 @@ func forEachParallel[T any](list []T, fn func(T)) {
 	wg.Wait()
 }
 
-// discardWrites drops the uncommitted writes. If there are any, the inode's handles among files report err once (D6).
-func (i *inode) discardWrites(files []*file, err error) {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	if len(i.uncommitted) == 0 {
-		return
-	}
-	for _, k := range i.uncommitted {
-		i.fs.replay.release(int64(len(k.data)))
-	}
-	i.uncommitted = nil
-	i.fs.Unsaved.discards.Add(1)
-	for _, f := range files {
-		if f.inode == i {
-			if i.lost == nil {
-				i.lost = map[*file]error{}
-			}
-			i.lost[f] = err
+func (fs *FS) onSessionEnded(inodes []*inode) {
+	cause := fsapi.Errorf(fsapi.Lost, "the server ended this mount's session after a timeout")
+	fs.dirLease.onSessionEnded()
+	fs.Unsaved.handOver(inodes, true, cause) // while it is known which writes were made under locks
+	for _, i := range inodes {
+		i.loseLocks()
+		if fs.forReplay {
+			fs.Losses.FailHandles(i.ino, cause)
 		}
 	}
+	fs.lockHolders.reset()
 }
 
 // reclaimer makes calls on a link that is not published yet.
@@ -91,6 +79,9 @@ type reclaimer struct {
 	l   *link
 	mu  sync.Mutex
 	err error // the link is broken; guarded by mu
+
+	refused []*inode // whose writes could not be replayed; guarded by mu
+	refusal error    // of one of them; guarded by mu
 }
 
 func (r *reclaimer) linkError() error {
@@ -168,7 +159,7 @@ func (r *reclaimer) reclaimInode(i *inode) {
 		}
 	}
 	if err != nil && r.linkError() == nil {
-		i.onReplayFailed(err)
+		r.onReplayFailed(i, writes, err)
 	}
 }
 
@@ -188,12 +179,13 @@ func (r *reclaimer) reopenForReplay(i *inode, handle uint64, token []byte) error
 	return nil
 }
 
-func (i *inode) onReplayFailed(err error) {
-	if kind := fsapi.KindOf(err); kind != fsapi.Stale && kind != fsapi.NotExist { // else the file was deleted since
-		i.fs.o.Log.Error("written data could not be saved after a restart of the server", "inode", i.ino, "err", err)
+func (r *reclaimer) onReplayFailed(i *inode, writes []*pendingWrite, err error) {
+	deleted := errors.Is(err, fsapi.Stale) || errors.Is(err, fsapi.NotExist)
+	if deleted && !i.fs.Unsaved.spooled() && !i.fs.forReplay { // its handles are stale, and nobody else can ask
+		i.forgetWrites(writes)
+		return
 	}
-	i.fs.mu.Lock()
-	files := slices.Collect(maps.Values(i.fs.files))
-	i.fs.mu.Unlock()
-	i.discardWrites(files, fsapi.Wrap(fsapi.Lost, err, "write again after a restart of the server"))
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.refused, r.refusal = append(r.refused, i), err
 }

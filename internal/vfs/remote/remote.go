@@ -52,9 +52,9 @@ type Options struct {
 	// Soft, unless it is 0, is how long after the loss of the connection the FS goes away: until it has connected again,
 	// calls fail at once with ErrAway. A change that failed so may have been made, and is not sent again.
 	Soft time.Duration
-	// OnDisconnect, where set, is called after the loss of a connection, before the next one is made. It takes charge of
-	// Unsaved.List, should the session end. It must not block.
-	OnDisconnect func()
+	// Spool takes the changes that the session cannot deliver. If it is nil, Flush makes a file durable, and the unsynced
+	// changes of other files are lost with the session.
+	Spool Spool
 
 	// IsExiting, if set, reports whether a calling process (vfs.Caller.Pid) is exiting. Its calls then stop waiting for the
 	// server.
@@ -97,6 +97,7 @@ type RoutedConn struct {
 type FS struct {
 	Presence Presence
 	Unsaved  Unsaved
+	Losses   Losses
 
 	o              Options
 	ctx            context.Context
@@ -105,8 +106,9 @@ type FS struct {
 	watch          vfs.Watchers
 	slots          slotTable
 	abandoned      abandonedCalls
-	volumeID       fsapi.VolumeID // 0: unknown; only connect uses it
-	volumeCreated  time.Time      // zero: unknown; only connect uses it
+	volumeID       fsapi.VolumeID // 0: unknown; guarded by mu
+	volumeCreated  time.Time      // zero: unknown; guarded by mu
+	forReplay      bool           // see OpenReplaySession
 	reclaimPending bool           // a reclaim was interrupted; only connect uses it
 
 	mu             sync.Mutex
@@ -129,6 +131,7 @@ type FS struct {
 	replay            replayBuffer
 	cache             cache
 	dirLease          dirLease
+	lockHolders       lockHolders
 	nfsClients        nfsClients
 	endingSession     atomic.Bool // Close ends the session: a connection that is lost then is not made again
 	hasRoamingClients atomic.Bool // message.Hello.HasRoamingClients
@@ -142,7 +145,9 @@ type FS struct {
 var _ vfs.FS = (*FS)(nil)
 
 // Open connects to a server. It fails where that cannot be done at once; with Options.Soft only if the server refuses.
-func Open(ctx context.Context, o Options) (*FS, error) {
+func Open(ctx context.Context, o Options) (*FS, error) { return newFS(o).start(ctx) }
+
+func newFS(o Options) *FS {
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	if o.ServersChanged == nil {
@@ -155,6 +160,13 @@ func Open(ctx context.Context, o Options) (*FS, error) {
 	fs.replay.init(fs)
 	fs.cache.init(fs)
 	fs.dirLease.init(fs)
+	fs.Losses.fs = fs
+	fs.lockHolders.reset()
+	return fs
+}
+
+func (fs *FS) start(ctx context.Context) (*FS, error) {
+	o := &fs.o
 	l, err := fs.connect(ctx)
 	if err != nil {
 		if o.Soft == 0 || isRefusal(err) || ctx.Err() != nil {
@@ -180,7 +192,7 @@ func (fs *FS) Volume() string {
 }
 
 // Close has the server make everything durable, and ends the session. Where that is not done before ctx
-// ends, the error says what is lost. Nothing may be called after it.
+// ends, the rest goes to the spool; without one, the error says what is lost. Nothing may be called after it.
 func (fs *FS) Close(ctx context.Context) error {
 	lost := fs.dirLease.shutdown(ctx)
 	err := fs.replay.commitAll(ctx)
@@ -192,8 +204,12 @@ func (fs *FS) Close(ctx context.Context) error {
 	fs.cancel()
 	fs.running.Wait()
 	fs.nfsClients.evictAll()
-	fs.replay.releaseAll()
-	return errors.Join(lost, err)
+	defer fs.replay.releaseAll()
+	if fs.Unsaved.spooled() {
+		fs.Unsaved.handOver(fs.allInodes(), true, cmp.Or(lost, err, errors.New("the mount has ended")))
+		return nil
+	}
+	return errors.Join(lost, err, fs.Losses.takeForSyncfs())
 }
 
 // Idle reports whether the FS has no handles, locks, NFSv4 clients or uncommitted changes, so that it can be closed

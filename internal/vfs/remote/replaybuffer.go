@@ -16,7 +16,7 @@ import (
 )
 
 // replayBuffer bounds the memory of the writes that the FS keeps for replay after a server failure. It frees them by
-// asking the server to commit them, and never before they are durable or reported as lost.
+// asking the server to commit them, and never before they are durable or handed over.
 type replayBuffer struct {
 	limit  int64 // bytes; writers block beyond it, small ones a little later: see headroomFor
 	fs     *FS

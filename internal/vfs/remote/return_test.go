@@ -315,7 +315,7 @@ func TestCopiesEndWithTheRight(t *testing.T) {
 
 	l.shutDown()
 	l.revoked.Store(true)
-	if _, err := offline.Open(t.Context(), l.dir, l.options()); !errors.Is(err, fsapi.Unauthorized) {
+	if _, err := offline.Open(t.Context(), offline.Disk{Dir: l.dir}, l.options()); !errors.Is(err, fsapi.Unauthorized) {
 		t.Errorf("the mount of a revoked computer: %v", err)
 	}
 	l.out.Store(true)
@@ -351,8 +351,8 @@ func (fs noSymlinks) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, na
 	return fs.FS.Mknod(ctx, c, dir, name, n)
 }
 
-// TestLossIsNotCalledSaved has a connected server fail a change that the mount has acknowledged.
-func TestLossIsNotCalledSaved(t *testing.T) {
+// TestRefusedChangeIsKept has a connected server fail a change that the mount has acknowledged.
+func TestRefusedChangeIsKept(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l, ctx := newLaptop(t), t.Context()
@@ -363,9 +363,14 @@ func TestLossIsNotCalledSaved(t *testing.T) {
 		l.boot()
 		<-l.Refresh()
 		l.ok(failure(l.Mknod(ctx, mounted, l.mkdir(l.FS, fsapi.RootIno, "d"), "link", vfs.NewNode{Type: fsapi.TypeSymlink, Target: "x"})))
-		if err := l.Commit(ctx); !errors.Is(err, fsapi.Lost) || !strings.Contains(l.Status().UnsentError, "are lost") {
+		if err := l.Commit(ctx); err == nil || !strings.Contains(l.Status().UnsentError, "send /d/link") {
 			t.Errorf("commit: %v, and the status is %+v", err, l.Status())
 		}
-		l.fails("syncfs", l.Syncfs(ctx), fsapi.Lost)
+		l.fails("syncfs", l.Syncfs(ctx), fsapi.TimedOut)
+		l.stop()
+		l.through = nil
+		l.start()
+		harness.Eventually(t, "the commit", func() error { return l.Commit(ctx) })
+		l.ok(failure(vfs.Walk(ctx, l.local, fsapi.Root, "/d/link", false)))
 	})
 }

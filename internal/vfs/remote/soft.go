@@ -39,10 +39,9 @@ func (p *Presence) Away() bool {
 	return p.fs.refused == nil && chans.IsClosed(p.away)
 }
 
-// Await waits for a connection as a call does, and fails as that would.
-func (p *Presence) Await(ctx context.Context) error {
-	_, err := p.fs.awaitLink(ctx, nil, nil)
-	return err
+// Wait waits until changed is closed, but at most a second. It fails as a call would that waits for the server.
+func (p *Presence) Wait(ctx context.Context, changed <-chan struct{}) error {
+	return p.fs.waitOrPoll(ctx, changed)
 }
 
 // awayFor returns a channel that is closed when a call is to stop waiting. It is nil for the FS's own calls, and
@@ -87,10 +86,10 @@ func (p *Presence) comeBackLocked() {
 }
 
 // releaseAtServer runs a call that releases locks. It must reach a server that has kept the session, however late, so
-// only the wait for it ends when the FS goes away.
+// only the wait for it ends when a mount goes away, or its caller is killed.
 func (p *Presence) releaseAtServer(ctx context.Context, call func(context.Context) error) error {
 	fs := p.fs
-	if fs.o.Soft == 0 {
+	if !fs.Unsaved.spooled() {
 		return call(ctx)
 	}
 	result := make(chan error, 1)

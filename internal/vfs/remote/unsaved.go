@@ -5,7 +5,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -15,99 +14,144 @@ import (
 
 // Unsaved gives access to the changes that an FS has acknowledged, and the server may not have made durable. Safe for
 // concurrent use.
-type Unsaved struct {
-	fs       *FS
-	discards atomic.Uint64
-}
+type Unsaved struct{ fs *FS }
 
 // UnsavedInode has those of one inode.
 type UnsavedInode struct {
-	Ino     fsapi.Ino
-	Made    *vfs.NewNode  // nil: the server has the inode
-	OldName *vfs.HardLink // its name before a rename that the server may lack; nil: there is none
-	Mode    *uint32       // nil: unchanged
-	Writes  []Write       // in order
-	Lineage vfs.Lineage   // of Writes
+	Ino   fsapi.Ino
+	Btime time.Time  // zero: unknown
+	Cred  fsapi.Cred // of its creator, or else of a writer
+
+	Made    *vfs.NewNode   // nil: the server has the inode
+	Names   []vfs.HardLink // that it has had since its first deferred creation, rename or removal, in order
+	Removed bool           // the last of Names is removed
+	Set     vfs.SetAttr    // its new mode, owner and times; never Size
+
+	Writes  []Write     // in order
+	Lineage vfs.Lineage // of Writes
+	Locked  bool        // Writes were made under a lock, which ends with the session (D13)
 }
 
-// Write is a change of a file's content or modification time.
+// Write is a change of a file's content.
 type Write struct {
-	Off   int64
-	Data  []byte    // must not be modified
-	Size  *int64    // a truncation; nil: none
-	Mtime time.Time // of the file afterwards; zero: unchanged
+	Off  int64
+	Data []byte // must not be modified
+	Size *int64 // a truncation; nil: none
 }
 
-// List returns what would be lost with the session, by inode number. Removals are left out. It is complete only while
-// no call can succeed, as in Options.OnDisconnect.
-func (s *Unsaved) List() []UnsavedInode {
+// List returns the changes of the inodes that have had some for at least minAge, by inode number. complete reports that
+// no other inode has any.
+func (s *Unsaved) List(minAge time.Duration) (list []UnsavedInode, complete bool) {
 	fs := s.fs
-	all := map[fsapi.Ino]*UnsavedInode{}
-	of := func(ino fsapi.Ino) *UnsavedInode {
-		if all[ino] == nil {
-			all[ino] = &UnsavedInode{Ino: ino}
-		}
-		return all[ino]
-	}
-	add := func(i *inode, k *pendingWrite) { // REQUIRES i.mu
-		u := of(i.ino)
-		u.Writes, u.Lineage.Base = append(u.Writes, k.export()), i.base
-		if v := k.version; v.Change != 0 {
-			u.Lineage.Written, u.Lineage.Change = append(u.Lineage.Written, v.Content), max(u.Lineage.Change, v.Change)
-		}
-	}
-	fs.dirLease.mu.Lock() // or a write might be seen in both lists, or in none
+	fs.dirLease.mu.Lock()
 	defer fs.dirLease.mu.Unlock()
+	backlog, now := fs.dirLease.backlog.list, fs.o.Clock.Now()
+	complete = len(backlog) == 0 || fs.o.SinceBoot()-backlog[0].since >= minAge
+	withBacklog := complete
+	var due []*inode
 	for _, i := range fs.allInodes() {
-		i.mu.Lock()
-		for _, k := range i.uncommitted {
-			add(i, k)
-		}
-		i.mu.Unlock()
-	}
-	for _, ch := range fs.dirLease.backlog.list {
-		switch u := of(ch.Ino); {
-		case ch.Kind == message.DeferMake:
-			u.Made = &ch.Node
-		case ch.Kind == message.DeferRename && u.OldName == nil:
-			u.OldName = &vfs.HardLink{Dir: ch.Dir, Name: ch.Name}
-		case ch.Kind == message.DeferSetattr:
-			u.Mode = cmp.Or(ch.Set.Mode, u.Mode)
-		}
-		if ch.write != nil {
-			ch.inode.mu.Lock()
-			add(ch.inode, ch.write)
-			ch.inode.mu.Unlock()
+		switch oldest := i.oldestUncommitted(); {
+		case oldest.IsZero():
+		case now.Sub(oldest) >= minAge:
+			due = append(due, i)
+		default:
+			complete = false
 		}
 	}
-	list := make([]UnsavedInode, 0, len(all))
+	list, _ = s.listLocked(due, withBacklog)
+	return list, complete
+}
+
+// listLocked returns the changes of some inodes, and optionally of those in the backlog. writes are the uncommitted ones
+// among them. REQUIRES dirLease.mu, without which a write might be seen in both places, or in none.
+func (s *Unsaved) listLocked(inodes []*inode, withBacklog bool) (list []UnsavedInode, writes map[*inode][]*pendingWrite) {
+	all, writes := map[fsapi.Ino]*UnsavedInode{}, map[*inode][]*pendingWrite{}
+	for _, i := range inodes {
+		if !i.oldestUncommitted().IsZero() {
+			all[i.ino], writes[i] = i.export()
+		}
+	}
+	var backlog []*deferredChange
+	if withBacklog {
+		backlog = s.fs.dirLease.backlog.list
+	}
+	for _, ch := range backlog {
+		if all[ch.Ino] == nil {
+			all[ch.Ino] = &UnsavedInode{Ino: ch.Ino}
+			if i := findInode(s.fs, ch.Ino); i != nil {
+				all[i.ino], writes[i] = i.export()
+			}
+			all[ch.Ino].Cred = ch.Cred
+		}
+		all[ch.Ino].addDeferred(ch)
+	}
 	for _, ino := range slices.Sorted(maps.Keys(all)) {
 		list = append(list, *all[ino])
 	}
-	return list
+	return list, writes
 }
 
-func (k *pendingWrite) export() Write {
-	w := Write{Off: k.off, Data: k.data, Size: k.truncateTo, Mtime: k.AckedAt}
-	if k.set != nil {
-		if w.Size = k.set.Size; k.set.Mtime != nil {
-			w.Mtime = *k.set.Mtime
-		} else if !k.set.TouchMtime {
-			w.Mtime = time.Time{}
-		}
+func (i *inode) export() (*UnsavedInode, []*pendingWrite) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	u := &UnsavedInode{Ino: i.ino, Btime: i.btime, Lineage: vfs.Lineage{Base: i.base}, Locked: i.fs.lockHolders.cover(i.ino, i.reliesOn)}
+	for _, k := range i.uncommitted {
+		u.addWrite(k)
+		u.Cred = k.cred
 	}
-	return w
+	if i.writer != nil {
+		u.Cred = *i.writer
+	}
+	return u, slices.Clone(i.uncommitted)
 }
 
-// spooled reports whether the changes outlive the session. They then need the version that they were made against.
-func (s *Unsaved) spooled() bool { return s.fs.o.OnDisconnect != nil }
+func (u *UnsavedInode) addDeferred(ch *deferredChange) {
+	if name := (vfs.HardLink{Dir: ch.Dir, Name: ch.Name}); ch.Dir != 0 && len(u.Names) == 0 {
+		u.Names = append(u.Names, name)
+	}
+	switch ch.Kind {
+	case message.DeferMake:
+		u.Made, u.Btime = &ch.Node, ch.At
+	case message.DeferRename:
+		u.Names = append(u.Names, vfs.HardLink{Dir: ch.ToDir, Name: ch.To})
+	case message.DeferUnlink, message.DeferRmdir:
+		u.Removed = true
+	case message.DeferSetattr:
+		to, from := &u.Set, &ch.Set
+		to.Mode, to.Uid, to.Gid = cmp.Or(from.Mode, to.Mode), cmp.Or(from.Uid, to.Uid), cmp.Or(from.Gid, to.Gid)
+		to.Atime, to.Mtime = cmp.Or(from.Atime, to.Atime), cmp.Or(from.Mtime, to.Mtime)
+	case message.DeferWrite:
+		u.addWrite(ch.write)
+	}
+}
+
+func (u *UnsavedInode) addWrite(k *pendingWrite) {
+	if size := k.newSize(); size != nil || len(k.data) > 0 {
+		u.Writes = append(u.Writes, Write{Off: k.off, Data: k.data, Size: size})
+	}
+	if k.set == nil || k.set.TouchMtime {
+		u.Set.Mtime = &k.AckedAt
+	} else {
+		u.Set.Atime, u.Set.Mtime = cmp.Or(k.set.Atime, u.Set.Atime), cmp.Or(k.set.Mtime, u.Set.Mtime)
+	}
+	if v := k.version; v.Change != 0 {
+		u.Lineage.Written, u.Lineage.Change = append(u.Lineage.Written, v.Content), max(u.Lineage.Change, v.Change)
+	}
+}
 
 // setBase notes the version that the next write is made against, unless earlier ones are unsaved.
 func (i *inode) setBase(a *fsapi.Attr) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if len(i.inFlight)+len(i.uncommitted) == 0 && (!i.baseKnown || a.Change > i.base.Change) {
-		i.base, i.baseKnown = vfs.VersionOf(a), true
+		i.setBaseLocked(a)
+	}
+}
+
+func (i *inode) setBaseLocked(a *fsapi.Attr) {
+	i.base, i.baseKnown = vfs.VersionOf(a), a.Ino != 0
+	if i.baseKnown {
+		i.btime = a.Btime
 	}
 }
 
@@ -130,39 +174,39 @@ func (i *inode) fetchBase(ctx context.Context) {
 	i.mu.Unlock()
 	if needed {
 		a, _ := i.fs.Getattr(ctx, i.ino) // without a base, an unsent write ends in a conflict copy
-		if i.setBase(&a); a.Ino == 0 {
-			i.outdateBase()
-		}
+		i.setBase(&a)
 	}
 }
 
-// Any reports whether List would return anything.
-func (s *Unsaved) Any() bool {
-	deferred, _ := s.fs.dirLease.pending() // first, since its writes move on to the replay buffer
-	return deferred > 0 || s.fs.replay.hasUncommitted()
-}
-
-// Has reports whether an inode has writes that the server has taken, and may not have made durable.
-func (s *Unsaved) Has(ino fsapi.Ino) bool {
-	i := findInode(s.fs, ino)
-	return i != nil && !i.oldestUncommitted().IsZero()
-}
-
-// Discards counts the times that the FS has given up changes which it had acknowledged.
-func (s *Unsaved) Discards() uint64 { return s.discards.Load() }
-
-// Lost returns the loss of deferred changes that the next Syncfs or Close will report, or nil.
-func (s *Unsaved) Lost() error {
-	s.fs.dirLease.mu.Lock()
-	defer s.fs.dirLease.mu.Unlock()
-	return s.fs.dirLease.backlog.unreported
-}
-
-// Commit returns when the changes that this FS has acknowledged are durable, or given up: see Discards. Unlike Syncfs,
-// it leaves a loss for the programs to hear of.
+// Commit returns when the changes that this FS has acknowledged are durable, or on record in Losses. Unlike Syncfs, it
+// leaves a loss for the programs to hear of.
 func (s *Unsaved) Commit(ctx context.Context) error {
 	if err := s.fs.dirLease.flushAll(ctx); err != nil {
 		return err
 	}
-	return s.fs.replay.commit(ctx, func(time.Time) bool { return true })
+	if err := s.fs.replay.commit(ctx, func(time.Time) bool { return true }); err != nil {
+		return err
+	}
+	return s.deliver(ctx, everyInode)
+}
+
+// CommitInode is Commit for one inode.
+func (s *Unsaved) CommitInode(ctx context.Context, ino fsapi.Ino) error {
+	if err := s.fs.dirLease.flushInode(ctx, ino); err != nil {
+		return err
+	}
+	if i := findInode(s.fs, ino); i != nil && !i.oldestUncommitted().IsZero() {
+		if err := i.commit(ctx); err != nil {
+			return err
+		}
+	}
+	return s.deliver(ctx, ino)
+}
+
+// SyncInode is CommitInode that reports a loss as fsync does.
+func (s *Unsaved) SyncInode(ctx context.Context, ino fsapi.Ino) error {
+	if err := s.CommitInode(ctx, ino); err != nil {
+		return err
+	}
+	return s.fs.Losses.takeForSync(ino)
 }

@@ -105,7 +105,11 @@ func TestUnsentWritesNeedTheirVersion(t *testing.T) {
 				l.loseSession()
 			}
 			l.comeHome()
-			l.has(map[string]string{"/f": c.old, "/f (conflict)": c.conflict})
+			copied := "/f (conflict)"
+			if c.reports > 0 {
+				copied, l.hasLost = "/f (conflict partial)", true
+			}
+			l.has(map[string]string{"/f": c.old, copied: c.conflict})
 			if got := l.Status().Lost; len(got) != c.reports {
 				l.Errorf("loss reports: %q", got)
 			}

@@ -1,0 +1,215 @@
+package offline
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+// applyContent delivers the writes and attributes of a regular file that the server has, by one of three courses:
+//
+//   - If the file already has the written data, at most its attributes need setting.
+//   - If no other client has changed it, and no lock was lost, it is updated in place.
+//   - Otherwise, or if the server refuses the update, the written data, if any, goes into a conflict copy.
+func (d *delivery) applyContent() error {
+	a := d.existing
+	if !d.changesContent() {
+		return d.applyAttributes()
+	}
+	same, err := d.isAppliedTo(a)
+	ours := d.appliesTo(a)
+	switch {
+	case err != nil || ours:
+	case same:
+		ours = slices.Contains(d.Lineage.Written, a.ContentVersion()) || d.begun && a.Size == d.Size
+	case d.begun || d.Lineage.Base.Change < a.Change && a.Change <= d.Lineage.Change:
+		// The apparent conflict may be a part of this entry's own writes, left by an interrupted replay or a
+		// partial flush. Lineage.Includes does not recognize such a flush if the attributes were changed after it.
+		ours, err = d.isPartlyAppliedTo(a)
+	}
+	mayWrite := !d.Locked && !d.Damaged
+	switch {
+	case err != nil && !isRefusal(err) && (!ours || unreachable(err)): // a server that has lost these writes fails to read or sync them
+		return err
+	case same && !ours:
+		d.dropMode(a)
+		return nil
+	case same && (!d.leavesHoles() || !mayWrite && a.ContentVersion() != d.Lineage.Base.Content):
+		return d.setAttributes(a)
+	case ours && mayWrite:
+		if err := d.update(a); !isRefusal(err) {
+			return err
+		}
+	}
+	d.lacksWrites, d.keepsName = true, ours // a file that lacks its own writes is not published by a rename
+	if len(d.Ranges) == 0 {
+		d.drop("was not truncated to %d bytes: %s", d.Size, changedOrRefused)
+		d.dropMode(a)
+		return nil
+	}
+	return d.copyBeside(ours)
+}
+
+// leavesHoles reports whether a truncation has cleared bytes that no write has filled, which isAppliedTo does not compare.
+func (d *delivery) leavesHoles() bool {
+	return d.Truncated && d.Floor < d.Size && !slices.ContainsFunc(d.Ranges, func(s span) bool { return s.Off <= d.Floor && s.End == d.Size })
+}
+
+// eachPart calls fn for the written bytes, a buffer at a time.
+func (d *delivery) eachPart(fn func(p []byte, off int64) error) error {
+	buf := make([]byte, min(d.bytes(), copyBuffer))
+	for _, s := range d.Ranges {
+		for off := s.Off; off < s.End; off += copyBuffer {
+			p := buf[:min(s.End-off, copyBuffer)]
+			d.writes.read(p, off)
+			if err := fn(p, off); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// isAppliedTo reports whether the server's file a durably contains all written bytes, and has the resulting size.
+func (d *delivery) isAppliedTo(a *fsapi.Attr) (bool, error) {
+	if a.Type != fsapi.TypeRegular || a.Size < d.Size || d.Truncated && a.Size != d.Size {
+		return false, nil
+	}
+	return d.agreesWith(a)
+}
+
+// isPartlyAppliedTo reports whether the server's file a looks like the result of an interrupted update: it ends
+// inside a written range, and matches all written bytes up to there.
+func (d *delivery) isPartlyAppliedTo(a *fsapi.Attr) (bool, error) {
+	if a.Size == 0 {
+		return d.Truncated && d.Floor == 0, nil
+	}
+	if a.Size >= d.Size || !slices.ContainsFunc(d.Ranges, func(s span) bool { return s.Off < a.Size && a.Size <= s.End }) {
+		return false, nil
+	}
+	return d.agreesWith(a)
+}
+
+// agreesWith reports whether the server's file a matches all written bytes that lie below its size. If so, it
+// also syncs the file.
+func (d *delivery) agreesWith(a *fsapi.Attr) (bool, error) {
+	f, err := d.session.Open(d.ctx, d.cred, a.Ino, vfs.OpenRead)
+	if err != nil {
+		return false, err
+	}
+	defer func() { _ = f.Close() }()
+	differs := errors.New("differs")
+	theirs := make([]byte, min(d.bytes(), copyBuffer))
+	err = d.eachPart(func(p []byte, off int64) error {
+		if p = p[:min(int64(len(p)), max(a.Size-off, 0))]; len(p) == 0 {
+			return nil
+		}
+		n, err := f.ReadAt(d.ctx, theirs[:len(p)], off)
+		if err == nil && !bytes.Equal(p, theirs[:n]) {
+			return differs
+		}
+		return err
+	})
+	if errors.Is(err, differs) {
+		return false, nil
+	} else if err == nil {
+		err = f.Sync(d.ctx, false) // the server may have them only in memory, from the old session
+	}
+	return err == nil, err
+}
+
+// update applies the entry in place to the server's file a.
+func (d *delivery) update(a *fsapi.Attr) error {
+	d.onBegin(d.entry)
+	if a.Mode&0o200 == 0 && a.Uid == d.cred.Uid { // a program may write to a read-only file that it has just created
+		if _, err := d.session.Setattr(d.ctx, d.cred, a.Ino, vfs.SetAttr{Mode: new(a.Mode | 0o200)}); err != nil {
+			return err
+		}
+		defer func() { _, _ = d.session.Setattr(d.ctx, d.cred, a.Ino, vfs.SetAttr{Mode: new(d.modeOr(a.Mode))}) }()
+	}
+	f, err := d.session.Open(d.ctx, d.cred, a.Ino, vfs.OpenWrite)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }() // setAttributes reports lost writes
+	if err := d.write(f); err != nil {
+		return err
+	}
+	return d.setAttributes(a)
+}
+
+func (d *delivery) write(f vfs.File) error {
+	if d.Truncated {
+		if err := f.Truncate(d.ctx, d.Floor); err != nil {
+			return err
+		}
+	}
+	err := d.eachPart(func(p []byte, off int64) error {
+		_, err := f.WriteAt(d.ctx, p, off)
+		return err
+	})
+	if err == nil && d.Truncated { // set the size last, so that isPartlyAppliedTo recognizes an interruption
+		err = f.Truncate(d.ctx, d.Size)
+	}
+	return err
+}
+
+func (d *delivery) modeOr(mode uint32) uint32 {
+	if d.HasMode {
+		return d.Mode
+	}
+	return mode
+}
+
+// applyAttributes delivers the attributes of an inode that the server has, and whose content the entry leaves alone.
+func (d *delivery) applyAttributes() error {
+	a := d.existing
+	sameContent := a.Type == fsapi.TypeRegular && d.Lineage.Includes(a)
+	if a.Type == fsapi.TypeDirectory || sameContent || d.appliesTo(a) { // a directory's change counter also advances with its entries
+		return d.setAttributes(a)
+	}
+	d.dropMode(a)
+	return nil
+}
+
+// setAttributes sets the entry's mode, owner and times on the inode a, and makes that durable with its content. A
+// refusal by the server is not an error.
+func (d *delivery) setAttributes(a *fsapi.Attr) error {
+	var s vfs.SetAttr
+	if d.modeOr(a.Mode) != a.Mode {
+		s.Mode = &d.Mode
+	}
+	if d.HasUid && d.Uid != a.Uid {
+		s.Uid = &d.Uid
+	}
+	if d.HasGid && d.Gid != a.Gid {
+		s.Gid = &d.Gid
+	}
+	if !d.Atime.IsZero() {
+		s.Atime = &d.Atime
+	}
+	if !d.Mtime.IsZero() {
+		s.Mtime = &d.Mtime
+	}
+	if s != (vfs.SetAttr{}) {
+		if _, err := d.session.Setattr(d.ctx, d.cred, a.Ino, s); isRefusal(err) {
+			d.dropMode(a)
+		} else if err != nil {
+			return err
+		}
+	}
+	return d.session.Unsaved.SyncInode(d.ctx, a.Ino)
+}
+
+// dropMode notes that the server's inode a keeps its mode and owner, if the entry has others.
+func (d *delivery) dropMode(a *fsapi.Attr) {
+	if d.modeOr(a.Mode) != a.Mode {
+		d.drop("did not get mode %04o: %s", d.Mode, changedOrRefused)
+	}
+	if d.HasUid && d.Uid != a.Uid || d.HasGid && d.Gid != a.Gid {
+		d.drop("did not get its new owner or group: %s", changedOrRefused)
+	}
+}

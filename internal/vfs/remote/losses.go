@@ -1,0 +1,121 @@
+package remote
+
+import (
+	"context"
+	"sync"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// Losses is the record of acknowledged changes that have not reached their files and never will. It decides which
+// calls fail for that (D6, D33). Safe for concurrent use; mu is a leaf.
+type Losses struct {
+	fs *FS
+
+	mu         sync.Mutex
+	unsynced   map[fsapi.Ino]error   // fails the next fsync of a file or directory; guarded by mu
+	damaged    map[fsapi.Ino]*damage // files that lack writes; guarded by mu
+	unreported error                 // fails the next Syncfs or Close; guarded by mu
+}
+
+// Loss is what one file or directory has lost.
+type Loss struct {
+	Ino     fsapi.Ino
+	Err     error // of kind fsapi.Lost
+	Content bool  // the file lacks writes, so it must not take the place of another (D2)
+	Kept    bool  // a conflict copy has all of them, so Syncfs and Close succeed
+}
+
+type damage struct {
+	err      error
+	reported bool // a rename or link has failed for it
+	// lasting keeps the file from replacing another until it is rewritten. It is not set for the session of a door,
+	// whose NFS clients repair the file by sending their writes again.
+	lasting bool
+}
+
+// maxLosses bounds the inodes on record. Beyond it older losses are reported by open handles, Syncfs and Close only.
+const maxLosses = 1 << 16
+
+// Record adds a loss. Each open handle of the file reports it once, and so does the next fsync by any handle.
+func (r *Losses) Record(l Loss) {
+	for _, f := range r.fs.handlesOf(l.Ino) {
+		f.unreported.Store(&l.Err)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.unsynced == nil || max(len(r.unsynced), len(r.damaged)) >= maxLosses {
+		r.unsynced, r.damaged = map[fsapi.Ino]error{}, map[fsapi.Ino]*damage{}
+	}
+	r.unsynced[l.Ino] = l.Err
+	if l.Content {
+		r.damaged[l.Ino] = &damage{err: l.Err, lasting: !l.Kept && r.fs.Unsaved.spooled()}
+	}
+	if !l.Kept {
+		r.unreported = l.Err
+	}
+}
+
+// FailHandles makes every later use of the open handles of a file fail with err.
+func (r *Losses) FailHandles(ino fsapi.Ino, err error) {
+	for _, f := range r.fs.handlesOf(ino) {
+		f.fatalErr.CompareAndSwap(nil, &err)
+	}
+}
+
+// takeForSync returns and clears the loss that an fsync of ino must report.
+func (r *Losses) takeForSync(ino fsapi.Ino) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	err := r.unsynced[ino]
+	delete(r.unsynced, ino)
+	if !r.fs.Unsaved.spooled() { // see damage.lasting
+		delete(r.damaged, ino)
+	}
+	return err
+}
+
+func (r *Losses) takeForSyncfs() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	err := r.unreported
+	r.unreported = nil
+	return err
+}
+
+// takeForNewName returns the loss for which a file must not get a new name, which may replace another file.
+func (r *Losses) takeForNewName(ino fsapi.Ino, replaces bool) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	d := r.damaged[ino]
+	if d == nil || d.reported && !replaces {
+		return nil
+	}
+	d.reported = true
+	if !d.lasting {
+		delete(r.damaged, ino)
+	}
+	return d.err
+}
+
+func (r *Losses) anyDamaged() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.damaged) > 0
+}
+
+// emptied follows a truncation to 0 bytes, after which the lost writes would be gone anyway.
+func (r *Losses) emptied(ino fsapi.Ino) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.unsynced, ino)
+	delete(r.damaged, ino)
+}
+
+// checkWhole fails if a file that is about to get a new name lacks acknowledged writes (D2).
+func (fs *FS) checkWhole(ctx context.Context, ino fsapi.Ino, replaces bool) error {
+	if err := fs.Unsaved.deliver(ctx, ino); err != nil {
+		return err
+	}
+	return fs.Losses.takeForNewName(ino, replaces)
+}
