@@ -14,6 +14,7 @@ func newOutages(n *Store) *local.Outages {
 	return &local.Outages{
 		ReadWait:    n.Config.Read.OutageWait,
 		LogInterval: n.logInterval(),
+		LogInBucket: n.Config.Engine.Bucket(),
 		Probe:       func() { n.Drives.ProbeSoon() },
 		ReadBlocked: func() error { return drives.ReadsHang(n.Drives) },
 		SyncBlocked: func(copies []policy.Copy, ackRemote bool) error { return syncBlocked(n, copies, ackRemote) },

@@ -3,6 +3,7 @@ package local
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/policy"
 )
@@ -32,16 +33,11 @@ func (wb *writeback) awaitClose(ctx context.Context, n *node) error {
 	}
 	// Without the ack class: a copy in a bucket is not needed to survive a crash.
 	err = awaitSync(ctx, wb.volume, &policy.Policy{Copies: pol.Copies}, func(ctx context.Context) error {
-		if step == closeAfterTest {
-			step = closeAfterSync // if the drives are unavailable, the journal may still take the file
-			if err := wb.testDrives(ctx, n); err != nil {
-				return err
+		if err := wb.storeForClose(ctx, w, n, step); err != nil {
+			if step == closeAfterTest { // the drives have failed it
+				step = closeAfterSync
 			}
-		}
-		if step == closeAfterSync {
-			if err := flushInterruptibly(ctx, wb, n); err != nil {
-				return err
-			}
+			return err
 		}
 		return wb.o.Meta.Sync(ctx)
 	})
@@ -49,14 +45,37 @@ func (wb *writeback) awaitClose(ctx context.Context, n *node) error {
 		w.noteFailure()
 		return err
 	}
-	w.noteSynced()
+	w.noteSynced(step, c.at)
 	return nil
+}
+
+// storeForClose commits what step asks for.
+func (wb *writeback) storeForClose(ctx context.Context, w *closeWindow, n *node, step closeStep) (err error) {
+	switch step {
+	case closeAtOnce, closeAfterLog:
+		return nil
+	case closeAfterSync:
+	case closeAfterTest: // if the drives are unavailable, the journal may still take the file below
+		err = wb.testDrives(ctx, n)
+	case closeAfterAll:
+		err = detach(ctx, wb.volume, func() error {
+			wb.flushDueFiles(w, 0, false)
+			return nil
+		})
+	}
+	if err != nil {
+		return err
+	}
+	return flushInterruptibly(ctx, wb, n)
 }
 
 // noteClose returns the state of n at a close, and whether a crash could lose any of it.
 func (wb *writeback) noteClose(n *node) (c closedFile, atRisk bool) {
 	n.mu.Lock()
 	c = closedFile{n: n, change: n.in.Change, bytes: min(n.unclosedBytes, n.dirtyBytesLocked()), at: wb.now()}
+	if c.logBytes = logBytesPerFile; c.bytes <= maxJournaledBytes {
+		c.logBytes += c.bytes
+	}
 	if n.in.Size <= int64(wb.o.MaxInlineBytes) { // it goes into the metadata
 		c.bytes = 0
 	}
@@ -116,13 +135,17 @@ func (wb *writeback) storeClosedFiles(w *closeWindow) {
 		case <-wb.stop:
 			return
 		}
-		due, more := w.takeDue(age)
-		if !more {
+		if !w.keepWatching() {
 			return
 		}
-		for group := range slices.Chunk(due, maxFlushGroup) {
-			wb.flushClosedFiles(group, full)
-		}
+		wb.flushDueFiles(w, age, full)
+	}
+}
+
+// flushDueFiles tries to store the files of a window that were closed at least age ago.
+func (wb *writeback) flushDueFiles(w *closeWindow, age time.Duration, preferSegments bool) {
+	for group := range slices.Chunk(w.takeDue(age), maxFlushGroup) {
+		wb.flushClosedFiles(group, preferSegments)
 	}
 }
 

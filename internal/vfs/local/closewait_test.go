@@ -24,6 +24,8 @@ type closeRig struct {
 	onSegment atomic.Pointer[func(bytes int64) error]
 	back      chan struct{} // closed at the end of the test
 	files     int
+	outages   local.Outages
+	staging   atomic.Bool // segments look like staging copies
 }
 
 // stallingLog is an engine that is durable only up to its last Sync.
@@ -66,6 +68,9 @@ func (b segmentHookBatch) Finish(ctx context.Context, mode blob.Mode) (*fsapi.St
 	if hook := b.r.onSegment.Load(); err == nil && hook != nil && len(stored.Segments) > 0 {
 		err = (*hook)(stored.Segments[0].Size)
 	}
+	if err == nil && b.r.staging.Load() {
+		stored.Segments[0].Want = []fsapi.CopySpec{{Tier: "cold", Replicas: 1}}
+	}
 	return stored, err
 }
 
@@ -75,8 +80,9 @@ func newCloseRig(t *testing.T) *closeRig {
 		t.Fatal(err)
 	}
 	r := &closeRig{log: &stallingLog{Engine: engine}, back: make(chan struct{})}
+	r.outages.LogInterval = time.Second
 	r.rig = newRig(t, rigOptions{engine: r.log, options: func(o *local.Options) {
-		o.Blob, o.FlushAge, o.Outages = segmentHookBlob{o.Blob, r}, time.Second, &local.Outages{LogInterval: time.Second}
+		o.Blob, o.FlushAge, o.Outages = segmentHookBlob{o.Blob, r}, time.Second, &r.outages
 		o.IsLocal = func([]policy.Copy) bool { return true }
 	}})
 	t.Cleanup(func() {
@@ -200,5 +206,29 @@ func TestHungDriveDelaysOnlyItsWriters(t *testing.T) {
 			t.Errorf("%d of 10 small files were closed", len(closed))
 		}
 		r.wantsStoredSoon(closed)
+	})
+}
+
+// Small segments for a bucket go to a disk first, which must not vouch for the bucket.
+func TestStagingCopyProvesNoBucket(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newCloseRig(t)
+		r.staging.Store(true)
+		r.move(2, 2<<20, 0)
+		r.hangDrive()
+		r.wantsStoredSoon(r.move(1, 3<<20, 0))
+	})
+}
+
+// A fast writer must not hand a log in a bucket more small files than that has been seen to store.
+func TestLogInBucketLimitsClosedBytes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newCloseRig(t)
+		r.outages.LogInBucket = true
+		r.move(1, 2000, 0)
+		r.log.stalled.Store(true)
+		if closed := len(r.move(200, 2000, 0)); closed > 128 {
+			t.Errorf("%d files were closed", closed)
+		}
 	})
 }

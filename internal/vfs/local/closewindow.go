@@ -8,6 +8,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/chans"
+	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 const (
@@ -15,6 +16,13 @@ const (
 	closeSlack = 2 * time.Second
 	// maxIdleWindows bounds the windows of policies that are no longer written to.
 	maxIdleWindows = 1000
+	// stagedCredit is how many bytes a staging copy proves. It says nothing about the bucket, to which the next segment may go
+	// directly, but small files must be able to share segments.
+	stagedCredit = 1 << 20
+	// minLogBytes is how many bytes of closed files a log in a bucket is trusted with before its speed is known.
+	minLogBytes = 256 << 10
+	// logBytesPerFile estimates a file's metadata in the log.
+	logBytesPerFile = 256
 )
 
 // closeWindow limits the closed files of one storage policy that are only in memory, much as a congestion window limits
@@ -37,14 +45,20 @@ type closeWindow struct {
 	segmentBytes   recentSum // of batches that wrote segments
 	segmentSeconds recentSum // that those took
 	sparedBytes    recentSum // of large batches that needed no segment, such as duplicates and zeros
+	stagedAt       time.Time // when a segment for a bucket last went to a disk instead
+
+	// These are used only with Outages.LogInBucket.
+	logBytes recentSum // of the files that were closed since the last closeAfterAll
+	logLimit float64   // how many such bytes the log has been seen to store within the span
 }
 
 // closedFile is the state of a file at a close.
 type closedFile struct {
-	n      *node  // not pinned: the flush queue pins it while it is dirty
-	change uint64 // its change counter
-	bytes  int64  // written since the previous close, and bound for the drives
-	at     time.Time
+	n        *node  // not pinned: the flush queue pins it while it is dirty
+	change   uint64 // its change counter
+	bytes    int64  // written since the previous close, and bound for the drives
+	logBytes int64  // that it may add to the metadata log
+	at       time.Time
 }
 
 // isStored reports whether all that was written before the close is committed. The caller does not hold node.mu.
@@ -62,6 +76,7 @@ const (
 	closeAfterLog            // sync the metadata log
 	closeAfterSync           // make the file durable
 	closeAfterTest           // the same through a segment, which shows whether the drives work
+	closeAfterAll            // make all files of the window durable, which measures the log
 )
 
 // span is how long a closed file may stay in memory, and how long a success counts.
@@ -85,9 +100,16 @@ func (w *closeWindow) admit(c closedFile, journalBytes int64) (step closeStep, w
 		full        = c.bytes > 0 && w.bytes+c.bytes > journalBytes+provenBytes
 		afterPause  = now.Sub(w.lastClose) > closeSlack
 	)
+	if afterPause {
+		w.logBytes, w.logLimit = recentSum{}, 0
+	}
+	w.logBytes.add(float64(c.logBytes), now, w.span())
+	logIsFull := w.v.o.Outages.LogInBucket && w.logBytes.sum > max(w.logLimit, minLogBytes)
 	switch {
 	case failing, dataIsLate, logIsLate:
 		return closeAfterSync, false
+	case logIsFull:
+		return closeAfterAll, false
 	case full && provenBytes == 0: // test the drives with this file, whose writer still has it, and not with closed ones
 		return closeAfterTest, false
 	case full:
@@ -113,6 +135,9 @@ func (w *closeWindow) provenBytesLocked(now time.Time) int64 {
 	if seconds := w.segmentSeconds.get(now, span); seconds > 0 {
 		bytes += w.segmentBytes.get(now, span) / seconds * span.Seconds()
 	}
+	if now.Sub(w.stagedAt) < span {
+		bytes += stagedCredit
+	}
 	return int64(bytes)
 }
 
@@ -126,9 +151,8 @@ func (w *closeWindow) dropStoredLocked() {
 	}
 }
 
-// takeDue returns, each once, the files that were closed at least age ago. If more is false, the window is empty and
-// no longer watched.
-func (w *closeWindow) takeDue(age time.Duration) (due []closedFile, more bool) {
+// takeDue returns, each once, the files that were closed at least age ago.
+func (w *closeWindow) takeDue(age time.Duration) []closedFile {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.dropStoredLocked()
@@ -136,15 +160,29 @@ func (w *closeWindow) takeDue(age time.Duration) (due []closedFile, more bool) {
 	for w.taken < len(w.files) && now.Sub(w.files[w.taken].at) >= age {
 		w.taken++
 	}
-	w.watched = len(w.files) > 0
-	return slices.Clone(w.files[first:w.taken]), w.watched
+	return slices.Clone(w.files[first:w.taken])
 }
 
-// noteSynced records a close that has waited with success.
-func (w *closeWindow) noteSynced() {
+// keepWatching reports whether the window has files. If not, the next admit asks for a new watcher.
+func (w *closeWindow) keepWatching() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.dropStoredLocked()
+	w.watched = len(w.files) > 0
+	return w.watched
+}
+
+// noteSynced records a close that has waited with success since began.
+func (w *closeWindow) noteSynced(step closeStep, began time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.lastClose = w.v.now()
+	if step == closeAfterAll && w.logBytes.sum > minLogBytes { // else a concurrent close has measured it
+		const maxGrowth = 4 // some of the bytes may have been stored before the close
+		took := max(w.lastClose.Sub(began), w.span()/maxGrowth)
+		w.logLimit = w.logBytes.sum * w.span().Seconds() / took.Seconds()
+		w.logBytes = recentSum{}
+	}
 }
 
 // noteFailure makes all closes wait for the next span.
@@ -155,16 +193,26 @@ func (w *closeWindow) noteFailure() {
 }
 
 // noteStored records a committed batch that was meant for the drives.
-func (w *closeWindow) noteStored(f *flushBatch, wroteSegment bool) {
+func (w *closeWindow) noteStored(f *flushBatch, segments []fsapi.Segment) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now, span := w.v.now(), w.span()
-	if !wroteSegment {
+	switch {
+	case len(segments) == 0:
 		w.sparedBytes.add(float64(f.bytes), now, span)
-		return
+	case !slices.ContainsFunc(segments, hasWantedCopy):
+		w.stagedAt = now
+	default:
+		w.segmentBytes.add(float64(f.bytes), now, span)
+		w.segmentSeconds.add(max(now.Sub(f.started), time.Millisecond).Seconds(), now, span)
 	}
-	w.segmentBytes.add(float64(f.bytes), now, span)
-	w.segmentSeconds.add(max(now.Sub(f.started), time.Millisecond).Seconds(), now, span)
+}
+
+// hasWantedCopy reports whether s has more than a staging copy (blob.Options.StagingCopy).
+func hasWantedCopy(s fsapi.Segment) bool {
+	return slices.ContainsFunc(s.Copies, func(p fsapi.Placement) bool {
+		return slices.ContainsFunc(s.Want, func(c fsapi.CopySpec) bool { return c.Tier == p.Tier })
+	})
 }
 
 // recentSum is a sum whose terms decay, and that is 0 once none has been added for a span.

@@ -369,7 +369,7 @@ func (f *flushBatch) run(mode blob.Mode) error {
 		seq, err = f.commitWithRetry(stored, mode)
 	}
 	if err == nil && (len(stored.Segments) > 0 || mode == blob.Segment || f.bytes > maxJournaledBytes) {
-		f.wb.windows.of(f.policy).noteStored(f, len(stored.Segments) > 0)
+		f.wb.windows.of(f.policy).noteStored(f, stored.Segments)
 	}
 	f.complete(seq, err)
 	return err

@@ -36,6 +36,8 @@ type Outages struct {
 	ReadWait time.Duration
 	// LogInterval is how often the store syncs the metadata log by itself. Closes wait while the log lags much more.
 	LogInterval time.Duration
+	// LogInBucket says that the log, which carries small files, may be behind a slow line.
+	LogInBucket bool
 	// SyncBlocked, if set, returns an error with fsapi.CodeOutage while a sync with these copies cannot complete. The
 	// metadata log and uploads retry by themselves, so that such a sync blocks without failing. It must not block.
 	SyncBlocked func(copies []policy.Copy, ackRemote bool) error
