@@ -165,7 +165,7 @@ func (fs *FS) openDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Di
 
 // Open implements vfs.FS.
 func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
-	if err := fs.spool.Deliver(ctx, ino); err != nil {
+	if err := fs.spool.Deliver(ctx, ino); err != nil && !unreachable(err) { // else the cache may have it, with those writes
 		return nil, err
 	}
 	f := &file{fs: fs, cred: c, flags: flags}

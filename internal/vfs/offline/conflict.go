@@ -1,6 +1,7 @@
 package offline
 
 import (
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"path"
@@ -99,7 +100,8 @@ func (d *delivery) chooseName(dir fsapi.Ino, name string, partial bool) (to stri
 }
 
 func (d *delivery) publish(dir fsapi.Ino, name string, n vfs.NewNode, base *fsapi.Attr) (err error) {
-	temp := fmt.Sprintf("%sunsent-%s-%d", fsapi.TempPrefix, d.batch.stamp(), uint64(d.Ino))
+	id := sha256.Sum256(fmt.Append(nil, d.batch.stamp(), " ", uint64(d.Ino)))
+	temp := fmt.Sprintf("%scopy-%x", fsapi.TempPrefix, id[:12]) // vfs.IsUploadTemp exempts it from retention
 	if err := d.session.Unlink(d.ctx, d.cred, dir, temp); err != nil && !gone(err) {
 		return err
 	}

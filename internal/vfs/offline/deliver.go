@@ -166,7 +166,7 @@ func (s *spool) begin(e *entry) {
 	e.Begun = true
 	s.version++
 	s.mu.Unlock()
-	if e.bytes() > copyBuffer {
+	if e.bytes() > copyBuffer || len(e.Ranges) > 1 || e.Truncated && e.Lineage.Base.Size > 0 { // one write is all or nothing
 		_, _ = s.save(storeInterval)
 	}
 }
@@ -225,7 +225,7 @@ func (s *spool) tellPrograms(d *delivery, lost bool) {
 		losses.FailHandles(d.Ino, err)
 	}
 	if lost || d.conflict != "" {
-		losses.Record(remote.Loss{Ino: d.Ino, Err: err, Content: d.lacksWrites, Kept: !lost})
+		losses.Record(remote.Loss{Ino: d.Ino, Err: err, Content: d.lacksWrites, Lasting: lost || d.keepsName, Kept: !lost})
 		for _, name := range d.Names {
 			losses.Record(remote.Loss{Ino: name.Dir, Err: err, Kept: !lost})
 		}

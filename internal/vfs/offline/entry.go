@@ -34,10 +34,11 @@ type entry struct {
 	Lineage vfs.Lineage
 	Newest  time.Time // stored instead of Lineage before release 0.19.0: the last ctime that the mount had caused
 
-	Made    *vfs.NewNode // Made, Names, Removed and Locked are as in remote.UnsavedInode
+	Made    *vfs.NewNode // Made, Names, Removed, Locked and Shared are as in remote.UnsavedInode
 	Names   []vfs.HardLink
 	Removed bool
 	Locked  bool
+	Shared  bool
 	OldName *vfs.HardLink // stored instead of Names before release 0.26.0
 	Deleted bool          // the mount has seen it deleted, so it does not come back as a conflict copy
 
@@ -103,7 +104,8 @@ type span struct{ Off, End int64 }
 // newEntry returns an entry without its location.
 func newEntry(u *remote.UnsavedInode) *entry {
 	e := &entry{
-		Ino: u.Ino, Btime: u.Btime, Lineage: u.Lineage, Made: u.Made, Names: u.Names, Removed: u.Removed, Locked: u.Locked, writes: u.Writes,
+		Ino: u.Ino, Btime: u.Btime, Lineage: u.Lineage, Made: u.Made, Names: u.Names, Removed: u.Removed, writes: u.Writes,
+		Locked: u.Locked, Shared: u.Shared, Begun: u.Resent,
 		Writer: writer{Uid: u.Cred.Uid, Gid: u.Cred.Gid, Groups: u.Cred.Groups, KernelChecked: u.Cred.KernelChecked},
 	}
 	e.Mode, e.HasMode = optional(u.Set.Mode)

@@ -26,9 +26,10 @@ type file struct {
 	closed  bool     // guarded by mu
 }
 
-func (f *file) setOpened(opened vfs.File) {
-	f.opened, f.attr = opened, opened.(interface{ OpenAttr() fsapi.Attr }).OpenAttr()
-}
+func (f *file) setOpened(opened vfs.File) { f.opened, f.attr = opened, openAttr(opened) }
+
+// openAttr returns the attributes that a file of a session had when it was opened.
+func openAttr(f vfs.File) fsapi.Attr { return f.(interface{ OpenAttr() fsapi.Attr }).OpenAttr() }
 
 // serverHandle waits until the file's spooled writes are delivered, and returns the session's handle. It opens
 // one if necessary.

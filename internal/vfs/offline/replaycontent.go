@@ -20,15 +20,21 @@ func (d *delivery) applyContent() error {
 		return d.applyAttributes()
 	}
 	same, err := d.isAppliedTo(a)
-	ours := d.appliesTo(a)
+	isWritten := slices.Contains(d.Lineage.Written, a.ContentVersion())
+	ours := d.appliesTo(a) || isWritten && (same || d.begun)
 	switch {
 	case err != nil || ours:
 	case same:
-		ours = slices.Contains(d.Lineage.Written, a.ContentVersion()) || d.begun && a.Size == d.Size
+		ours = d.begun && a.Size == d.Size
 	case d.begun || d.Lineage.Base.Change < a.Change && a.Change <= d.Lineage.Change:
 		// The apparent conflict may be a part of this entry's own writes, left by an interrupted replay or a
 		// partial flush. Lineage.Includes does not recognize such a flush if the attributes were changed after it.
 		ours, err = d.isPartlyAppliedTo(a)
+	}
+	isBase := a.ContentVersion() == d.Lineage.Base.Content
+	isNewest := isWritten && a.ContentVersion() == d.Lineage.Written[len(d.Lineage.Written)-1]
+	if d.Shared && !isBase && !same && a.Size > 0 { // a version of ours may include what the other has written
+		ours = false
 	}
 	mayWrite := !d.Locked && !d.Damaged
 	switch {
@@ -37,7 +43,7 @@ func (d *delivery) applyContent() error {
 	case same && !ours:
 		d.dropMode(a)
 		return nil
-	case same && (!d.leavesHoles() || !mayWrite && a.ContentVersion() != d.Lineage.Base.Content):
+	case same && (!d.leavesHoles() || isNewest || (d.Shared || !mayWrite) && !isBase):
 		return d.setAttributes(a)
 	case ours && mayWrite:
 		if err := d.update(a); !isRefusal(err) {
@@ -84,8 +90,8 @@ func (d *delivery) isAppliedTo(a *fsapi.Attr) (bool, error) {
 // isPartlyAppliedTo reports whether the server's file a looks like the result of an interrupted update: it ends
 // inside a written range, and matches all written bytes up to there.
 func (d *delivery) isPartlyAppliedTo(a *fsapi.Attr) (bool, error) {
-	if a.Size == 0 {
-		return d.Truncated && d.Floor == 0, nil
+	if d.Truncated && a.Size == d.Floor && (a.Size == 0 || d.begun && a.Size < d.Lineage.Base.Size) {
+		return true, nil
 	}
 	if a.Size >= d.Size || !slices.ContainsFunc(d.Ranges, func(s span) bool { return s.Off < a.Size && a.Size <= s.End }) {
 		return false, nil
@@ -124,19 +130,28 @@ func (d *delivery) agreesWith(a *fsapi.Attr) (bool, error) {
 // update applies the entry in place to the server's file a.
 func (d *delivery) update(a *fsapi.Attr) error {
 	d.onBegin(d.entry)
-	if a.Mode&0o200 == 0 && a.Uid == d.cred.Uid { // a program may write to a read-only file that it has just created
-		if _, err := d.session.Setattr(d.ctx, d.cred, a.Ino, vfs.SetAttr{Mode: new(a.Mode | 0o200)}); err != nil {
-			return err
-		}
-		defer func() { _, _ = d.session.Setattr(d.ctx, d.cred, a.Ino, vfs.SetAttr{Mode: new(d.modeOr(a.Mode))}) }()
-	}
 	f, err := d.session.Open(d.ctx, d.cred, a.Ino, vfs.OpenWrite)
+	readOnly := errors.Is(err, fsapi.Access) && a.Mode&0o200 == 0 && a.Uid == d.cred.Uid
+	if readOnly { // a program may write to a read-only file that it has just created
+		if _, err = d.session.Setattr(d.ctx, d.cred, a.Ino, vfs.SetAttr{Mode: new(a.Mode | 0o200)}); err == nil {
+			f, err = d.session.Open(d.ctx, d.cred, a.Ino, vfs.OpenWrite)
+		}
+	}
 	if err != nil {
 		return err
 	}
 	defer func() { _ = f.Close() }() // setAttributes reports lost writes
+	// An outage may lie between the decision and the open. After that, one that ends the session also ends the handle.
+	if now := openAttr(f); !vfs.SameContent(&now, a) {
+		return fsapi.Errorf(fsapi.Lost, "%s has changed during its delivery", d.path())
+	}
 	if err := d.write(f); err != nil {
 		return err
+	}
+	if readOnly { // not after a failure: it may begin the file's retention
+		if _, err := d.session.Setattr(d.ctx, d.cred, a.Ino, vfs.SetAttr{Mode: &a.Mode}); err != nil {
+			return err
+		}
 	}
 	return d.setAttributes(a)
 }

@@ -37,11 +37,13 @@ type laptop struct {
 	muffle atomic.Bool // what it sends is lost
 	// allowance, if positive, is how many bytes it can send before it is out.
 	allowance atomic.Int64
+	cutAfter  atomic.Int64 // like allowance, but it only loses one connection
 	revoked   atomic.Bool
 	hasLost   bool
 	// These are of the next boot.
-	user remote.LocalUser
-	soft time.Duration
+	user   remote.LocalUser
+	soft   time.Duration
+	change func(*remote.Options)
 }
 
 type stopped struct{ clock.Clock }
@@ -57,7 +59,10 @@ type lossy struct {
 func (c lossy) Write(p []byte) (int, error) {
 	if c.l.allowance.Load() > 0 && c.l.allowance.Add(-int64(len(p))) <= 0 {
 		c.l.out.Store(true)
-		_ = c.Close()
+		c.l.cut()
+	}
+	if c.l.cutAfter.Load() > 0 && c.l.cutAfter.Add(-int64(len(p))) <= 0 {
+		defer c.Close()
 	}
 	if c.l.muffle.Load() {
 		if len(p) > 40 { // no ping
@@ -96,7 +101,9 @@ func (l *laptop) options() remote.Options {
 			return lossy{Conn: c, l: l}, err
 		},
 	}
-	leasing(&o)
+	if leasing(&o); l.change != nil {
+		l.change(&o)
+	}
 	return o
 }
 

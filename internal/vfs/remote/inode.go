@@ -30,10 +30,13 @@ type inode struct {
 	noXattrsUntil time.Time // guarded by mu
 
 	// The fields below are for the spool.
-	btime      time.Time       // guarded by mu
-	writer     *fsapi.Cred     // of the last open for writing; nil: there was none; guarded by mu
-	lastWriter uint32          // a thread; 0: unknown; guarded by mu
-	reliesOn   []uint32        // processes under whose locks the writes were made; guarded by mu
+	btime      time.Time   // guarded by mu
+	writer     *fsapi.Cred // of the last open for writing; nil: there was none; guarded by mu
+	lastWriter uint32      // a thread; 0: unknown; guarded by mu
+	reliesOn   []uint32    // processes under whose locks the writes were made; guarded by mu
+	// The writes with numbers below these were followed by the loss of a lock, another client's write, or a reclaim.
+	lockLostAt, sharedAt, resentAt uint64 // guarded by mu
+
 	handedOver bool            // the spool changes the file after base; guarded by mu
 	base       vfs.FileVersion // of the file before uncommitted; guarded by mu
 	baseKnown  bool            // only the writes in uncommitted have changed the file since; guarded by mu

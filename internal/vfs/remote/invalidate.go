@@ -80,7 +80,7 @@ func (c *cache) applyNotice(m *message.Changes) {
 		change := &m.List[n]
 		own := n < len(m.Own) && m.Own[n]
 		if c.applyChange(change, own); !own && change.Kind == fsapi.ChangeContent && fs.Unsaved.spooled() {
-			findInode(fs, change.Ino).outdateBase()
+			findInode(fs, change.Ino).noteForeignWrite()
 		}
 		if change.Kind != fsapi.ChangeCreate && change.Kind != fsapi.ChangeRename { // a replaced file lingers for long enough to be opened
 			stale = append(stale, fs.cachedOpens.markStale(change.Ino)...)

@@ -368,16 +368,14 @@ func (i *inode) loseLocks() (held []heldLock) {
 	for _, h := range held {
 		h.via.fatalErr.Store(&err)
 	}
-	for _, f := range i.fs.handlesOf(i.ino) {
-		if f.flags&vfs.OpenWrite != 0 {
-			f.fatalErr.Store(&err)
-		}
-	}
+	i.fs.failWriters(i.ino, err)
 	return held
 }
 
 // onLockLoss applies a revocation that the handshake reported, before any other call is sent.
 func (fs *FS) onLockLoss(ino fsapi.Ino) {
+	fs.fenceDependents(ino)
+	fs.lockHolders.set(ino, false, nil)
 	i := findInode(fs, ino)
 	if i == nil {
 		return

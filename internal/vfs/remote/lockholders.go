@@ -20,8 +20,8 @@ type lockHolders struct {
 	depends   map[[2]uint32]bool     // results of Options.DependsOnLock, which reads /proc; guarded by mu
 }
 
-// maxDependencies bounds lockHolders.depends. Clearing it also forgets process IDs before they are used again.
-const maxDependencies = 1024
+// maxDependencies bounds lockHolders.depends.
+const maxDependencies = 1 << 14
 
 // confirmLocks records that the server agrees with the inode's lockSet.
 func (i *inode) confirmLocks() {
@@ -87,6 +87,41 @@ func (h *lockHolders) cover(ino fsapi.Ino, processes []uint32) bool {
 	defer h.mu.Unlock()
 	_, locked := h.files[ino]
 	return locked || slices.ContainsFunc(processes, func(p uint32) bool { return h.processes[p] > 0 })
+}
+
+// of returns the processes that lock a file, or everyInode, exclusively.
+func (h *lockHolders) of(ino fsapi.Ino) []uint32 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if ino == everyInode {
+		return slices.Collect(maps.Keys(h.processes))
+	}
+	return h.files[ino]
+}
+
+// fenceDependents follows the loss of the locks of a file, or of everyInode. The files that their holders were writing
+// take no more writes by their open handles, nor by a late replay.
+func (fs *FS) fenceDependents(locked fsapi.Ino) {
+	losers := fs.lockHolders.of(locked)
+	for _, i := range fs.allInodes() {
+		i.mu.Lock()
+		relied := slices.ContainsFunc(i.reliesOn, func(p uint32) bool { return slices.Contains(losers, p) })
+		if relied || i.ino == locked {
+			i.lockLostAt = i.nextSeq
+		}
+		i.mu.Unlock()
+		if relied {
+			fs.failWriters(i.ino, fsapi.Errorf(fsapi.Lost, "this mount timed out: other clients may now hold a lock under which inode %d was written", i.ino))
+		}
+	}
+}
+
+func (fs *FS) failWriters(ino fsapi.Ino, err error) {
+	for _, f := range fs.handlesOf(ino) {
+		if f.flags&vfs.OpenWrite != 0 {
+			f.fatalErr.Store(&err)
+		}
+	}
 }
 
 // noteLockHolders records on whose locks the caller may rely as it changes the file.

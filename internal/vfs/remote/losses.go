@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // Losses is the record of acknowledged changes that have not reached their files and never will. It decides which
@@ -13,9 +14,9 @@ type Losses struct {
 	fs *FS
 
 	mu         sync.Mutex
-	unsynced   map[fsapi.Ino]error   // fails the next fsync of a file or directory; guarded by mu
-	damaged    map[fsapi.Ino]*damage // files that lack writes; guarded by mu
-	unreported error                 // fails the next Syncfs or Close; guarded by mu
+	unsynced   map[fsapi.Ino]error // fails the next fsync of a file or directory; guarded by mu
+	damaged    map[fsapi.Ino]Loss  // files that lack writes; guarded by mu
+	unreported error               // fails the next Syncfs or Close; guarded by mu
 }
 
 // Loss is what one file or directory has lost.
@@ -23,15 +24,11 @@ type Loss struct {
 	Ino     fsapi.Ino
 	Err     error // of kind fsapi.Lost
 	Content bool  // the file lacks writes, so it must not take the place of another (D2)
-	Kept    bool  // a conflict copy has all of them, so Syncfs and Close succeed
-}
-
-type damage struct {
-	err      error
-	reported bool // a rename or link has failed for it
-	// lasting keeps the file from replacing another until it is rewritten. It is not set for the session of a door,
-	// whose NFS clients repair the file by sending their writes again.
-	lasting bool
+	// Lasting keeps such a file from getting a new name until it is rewritten, and not just once. It is not for the
+	// session of a door, whose NFS clients repair the file by sending their writes again.
+	Lasting bool
+	// Kept says that the changes are elsewhere, in a conflict copy or at the client of a door. Syncfs and Close then succeed.
+	Kept bool
 }
 
 // maxLosses bounds the inodes on record. Beyond it older losses are reported by open handles, Syncfs and Close only.
@@ -39,17 +36,22 @@ const maxLosses = 1 << 16
 
 // Record adds a loss. Each open handle of the file reports it once, and so does the next fsync by any handle.
 func (r *Losses) Record(l Loss) {
+	hasWriter := false
 	for _, f := range r.fs.handlesOf(l.Ino) {
 		f.unreported.Store(&l.Err)
+		hasWriter = hasWriter || f.flags&vfs.OpenWrite != 0
+	}
+	if hasWriter && l.Kept && !r.fs.Unsaved.spooled() { // the door tells that client, which may write again at another node
+		return
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.unsynced == nil || max(len(r.unsynced), len(r.damaged)) >= maxLosses {
-		r.unsynced, r.damaged = map[fsapi.Ino]error{}, map[fsapi.Ino]*damage{}
+		r.unsynced, r.damaged = map[fsapi.Ino]error{}, map[fsapi.Ino]Loss{}
 	}
 	r.unsynced[l.Ino] = l.Err
 	if l.Content {
-		r.damaged[l.Ino] = &damage{err: l.Err, lasting: !l.Kept && r.fs.Unsaved.spooled()}
+		r.damaged[l.Ino] = l
 	}
 	if !l.Kept {
 		r.unreported = l.Err
@@ -69,7 +71,7 @@ func (r *Losses) takeForSync(ino fsapi.Ino) error {
 	defer r.mu.Unlock()
 	err := r.unsynced[ino]
 	delete(r.unsynced, ino)
-	if !r.fs.Unsaved.spooled() { // see damage.lasting
+	if !r.fs.Unsaved.spooled() { // see Loss.Lasting
 		delete(r.damaged, ino)
 	}
 	return err
@@ -83,19 +85,15 @@ func (r *Losses) takeForSyncfs() error {
 	return err
 }
 
-// takeForNewName returns the loss for which a file must not get a new name, which may replace another file.
-func (r *Losses) takeForNewName(ino fsapi.Ino, replaces bool) error {
+// takeForNewName returns the loss for which a file must not get a new name.
+func (r *Losses) takeForNewName(ino fsapi.Ino) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	d := r.damaged[ino]
-	if d == nil || d.reported && !replaces {
-		return nil
-	}
-	d.reported = true
-	if !d.lasting {
+	if !d.Lasting {
 		delete(r.damaged, ino)
 	}
-	return d.err
+	return d.Err
 }
 
 func (r *Losses) anyDamaged() bool {
@@ -113,9 +111,9 @@ func (r *Losses) emptied(ino fsapi.Ino) {
 }
 
 // checkWhole fails if a file that is about to get a new name lacks acknowledged writes (D2).
-func (fs *FS) checkWhole(ctx context.Context, ino fsapi.Ino, replaces bool) error {
+func (fs *FS) checkWhole(ctx context.Context, ino fsapi.Ino) error {
 	if err := fs.Unsaved.deliver(ctx, ino); err != nil {
 		return err
 	}
-	return fs.Losses.takeForNewName(ino, replaces)
+	return fs.Losses.takeForNewName(ino)
 }

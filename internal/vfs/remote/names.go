@@ -210,7 +210,7 @@ func (fs *FS) Link(ctx context.Context, c *fsapi.Cred, ino, dir fsapi.Ino, name 
 	var a message.Attr
 	q := &message.Link{Cred: *c, Ino: ino, Dir: dir, Name: name, Request: message.EncodeRequestID(c.Call.Request)}
 	_, err := fs.execute(ctx, &onceCall{op: message.OpLink, req: q, reply: &a, precondition: func(ctx context.Context) error {
-		return fs.checkWhole(ctx, ino, false)
+		return fs.checkWhole(ctx, ino)
 	}})
 	return a.Attr, err
 }
@@ -262,19 +262,22 @@ func (fs *FS) checkRename(ctx context.Context, q *message.Rename) error {
 	if !pending && !fs.Losses.anyDamaged() {
 		return nil
 	}
-	source, err := fs.Lookup(ctx, &q.Cred, q.FromDir, q.From)
-	if errors.Is(err, fsapi.NotExist) { // the server answers, perhaps from its record of the first transmission
-		return nil
-	} else if err != nil {
-		return err
+	moved := []vfs.HardLink{{Dir: q.FromDir, Name: q.From}}
+	if q.Flags&vfs.RenameExchange != 0 {
+		moved = append(moved, vfs.HardLink{Dir: q.ToDir, Name: q.To})
 	}
-	target, err := fs.Lookup(ctx, &q.Cred, q.ToDir, q.To)
-	if err == nil && q.Flags&vfs.RenameExchange != 0 {
-		if err := fs.checkWhole(ctx, target.Ino, true); err != nil {
+	for _, at := range moved {
+		a, err := fs.Lookup(ctx, &q.Cred, at.Dir, at.Name)
+		if errors.Is(err, fsapi.NotExist) { // the server answers, perhaps from its record of the first transmission
+			continue
+		} else if err != nil {
+			return err
+		}
+		if err := fs.checkWhole(ctx, a.Ino); err != nil {
 			return err
 		}
 	}
-	return fs.checkWhole(ctx, source.Ino, !errors.Is(err, fsapi.NotExist))
+	return nil
 }
 
 // Getxattr implements vfs.FS.

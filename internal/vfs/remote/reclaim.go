@@ -71,6 +71,7 @@ func (fs *FS) onSessionEnded(inodes []*inode) {
 			fs.Losses.FailHandles(i.ino, cause)
 		}
 	}
+	fs.fenceDependents(everyInode)
 	fs.lockHolders.reset()
 }
 
@@ -130,6 +131,7 @@ func (r *reclaimer) reclaimInode(i *inode) {
 	i.mu.Lock()
 	locks, writes, token := slices.Clone(i.locks.held), slices.Clone(i.uncommitted), i.token
 	acked := i.ackedBelowLocked()
+	i.resentAt = i.nextSeq
 	i.mu.Unlock()
 	for _, h := range locks {
 		r.reclaimLock(i, h)

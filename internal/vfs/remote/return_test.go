@@ -215,7 +215,7 @@ func (l *laptop) leaveWith(text string, before func() error) {
 	l.ok(l.local.Syncfs(l.Context()))
 	l.save(l.FS, "/f", text)
 	l.leave()
-	l.through = func(v *session.Volume) { v.FS = guardedOpens{v.FS, before} }
+	l.through = func(v *session.Volume) { v.FS = &guardedOpens{v.FS, before} }
 	l.loseSession()
 }
 

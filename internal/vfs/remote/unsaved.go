@@ -30,6 +30,8 @@ type UnsavedInode struct {
 	Writes  []Write     // in order
 	Lineage vfs.Lineage // of Writes
 	Locked  bool        // Writes were made under a lock, which ends with the session (D13)
+	Shared  bool        // another client may have written between them, so their versions prove nothing
+	Resent  bool        // a restarted server may have got some again, with change counters beyond Lineage
 }
 
 // Write is a change of a file's content.
@@ -84,6 +86,11 @@ func (s *Unsaved) listLocked(inodes []*inode, withBacklog bool) (list []UnsavedI
 			all[ch.Ino].Cred = ch.Cred
 		}
 		all[ch.Ino].addDeferred(ch)
+		for _, dir := range [...]fsapi.Ino{ch.Dir, ch.ToDir} {
+			if u := all[dir]; u != nil {
+				u.Set.Mtime = &ch.At
+			}
+		}
 	}
 	for _, ino := range slices.Sorted(maps.Keys(all)) {
 		list = append(list, *all[ino])
@@ -98,6 +105,10 @@ func (i *inode) export() (*UnsavedInode, []*pendingWrite) {
 	for _, k := range i.uncommitted {
 		u.addWrite(k)
 		u.Cred = k.cred
+	}
+	if len(i.uncommitted) > 0 {
+		oldest := i.uncommitted[0].Seq
+		u.Locked, u.Shared, u.Resent = u.Locked || oldest < i.lockLostAt, oldest < i.sharedAt, oldest < i.resentAt
 	}
 	if i.writer != nil {
 		u.Cred = *i.writer
@@ -155,12 +166,19 @@ func (i *inode) setBaseLocked(a *fsapi.Attr) {
 	}
 }
 
-// outdateBase follows a change of the content whose version is not known. i may be nil.
+// outdateBase follows a change of the content whose version is not known.
 func (i *inode) outdateBase() {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.baseKnown = false
+}
+
+// noteForeignWrite follows the notice of another client's write. i may be nil.
+func (i *inode) noteForeignWrite() {
 	if i != nil {
 		i.mu.Lock()
 		defer i.mu.Unlock()
-		i.baseKnown = false
+		i.baseKnown, i.sharedAt = false, i.nextSeq
 	}
 }
 
