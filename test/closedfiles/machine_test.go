@@ -96,6 +96,7 @@ func (m *machine) data() string { return m.Path("store") }
 func (m *machine) command(args ...string) *exec.Cmd {
 	cmd := m.Command(m.program, args...)
 	cmd.Env = append(cmd.Env, "STRAKE_DATA="+m.data(), "XDG_STATE_HOME="+m.Path("state"), "GOGC="+os.Getenv("GOGC"),
+		"STRAKE_MACHINE_SYNC=off", // another program's sync(2) must neither save the files nor wait for the fault
 		"AWS_ACCESS_KEY_ID="+bucketKey, "AWS_SECRET_ACCESS_KEY="+bucketSecret, "AWS_REGION=us-east-1", "AWS_EC2_METADATA_DISABLED=true")
 	return cmd
 }
