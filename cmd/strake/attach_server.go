@@ -76,7 +76,7 @@ func (c *mountCmd) attach(g *globals, server string) error {
 	a := mount.Options{
 		Server: name, HasFailover: func() bool { return server == "" || len(at.snapshot()) > 1 }, Volume: c.Volume,
 		Dir: c.Dir, Options: c.Options, AllowOther: mayAllowOther(os.Getuid()),
-		ServersChanged: at.requestRefresh, Scale: c.limitMemory(),
+		ServersChanged: at.requestRefresh, Scale: c.limitMemory(), Places: g.spoolPlaces(), User: c.User,
 		Dial: func(ctx context.Context, readOnly bool) (net.Conn, error) {
 			conn, err := at.Upgrade(client.ForVolume(ctx, c.Volume), apiv1.SessionFor(readOnly).Path, api.SessionProtocol)
 			if fsapi.KindOf(err) == fsapi.Access && !readOnly {
@@ -98,7 +98,7 @@ func (c *mountCmd) attach(g *globals, server string) error {
 		if err != nil {
 			return err
 		}
-		a.Dial = route.Dial
+		a.Dial, a.StoreID = route.Dial, route.StoreID
 	}
 	return c.runMount(g, a, func(hides bool) {
 		if g.background {
@@ -402,4 +402,8 @@ func lastError(log io.ReadSeeker) string {
 func attached(dir string) bool { return mount.Running(dir) }
 
 // detach unmounts a directory that attach has mounted. It returns fsapi.NotExist for any other directory.
-func detach(g *globals, dir string, force bool) error { return mount.Unmount(g.ctx, dir, force) }
+func detach(g *globals, dir string, force bool) error {
+	final, err := g.spoolPlaces().Unmount(g.ctx, dir, force)
+	printConflicts(onTerminal(os.Stderr), dir, &final.Changes)
+	return err
+}

@@ -86,6 +86,18 @@ func (*offlineCmd) Run(*globals) error {
 	return fsapi.Errorf(fsapi.NotSupported, "offline folders are part of a mount, and this build mounts nothing")
 }
 
+func (*spoolCmd) Run(*globals) error {
+	return fsapi.Errorf(fsapi.NotSupported, "a spool is part of a mount, and this build mounts nothing")
+}
+
+const spoolName = "spool"
+
+type mountReports []struct{}
+
+func surveyMounts(*globals, bool) mountReports { return nil }
+func (mountReports) needAttention() bool       { return false }
+func (mountReports) print(io.Writer, bool)     {}
+
 func uploadStraysNow(context.Context, *connection.Server) {}
 func strayDir(*connection.Server) string                  { return "" }
 func releaseMountPoint(*connection.Server)                {}

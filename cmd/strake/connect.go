@@ -155,6 +155,7 @@ func (c *connectCmd) join(g *globals, file connection.File, o connection.JoinOpt
 	}
 	if s.Dir != "" {
 		releaseMountPoint(s)
+		forgetOffline(s)
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(g.ctx), time.Minute)
 	defer cancel()

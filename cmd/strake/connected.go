@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/client/connection"
@@ -35,7 +36,8 @@ func savedServer() (*connection.Server, error) {
 // it must not reach another one then.
 func (g *globals) hasOwnServer() bool {
 	entries, err := os.ReadDir(g.Data)
-	return len(entries) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist)
+	isServerFile := func(e fs.DirEntry) bool { return e.Name() != spoolName }
+	return slices.ContainsFunc(entries, isServerFile) || err != nil && !errors.Is(err, fs.ErrNotExist)
 }
 
 // connected returns the saved server if the command should use it: the flags name no server, and this machine has

@@ -104,7 +104,9 @@ func (c *csiCmd) mounter(g *globals, o *csi.Options) error {
 	}
 	c.Mounts = cmp.Or(c.Mounts, filepath.Join("/var/lib/kubelet/plugins", c.Name, "volumes"))
 	o.Server = g.client()
-	m, err := fusemount.New(fusemount.Options{Name: c.Name, Dir: c.Mounts, Outside: c.Mounts, Server: g.Server, Token: g.Token, CA: g.CA, Log: o.Log})
+	m, err := fusemount.New(fusemount.Options{
+		Name: c.Name, Dir: c.Mounts, Outside: c.Mounts, Server: g.Server, Token: g.Token, CA: g.CA, Data: g.Data, Log: o.Log,
+	})
 	if err == nil {
 		o.Mounter = m
 	}

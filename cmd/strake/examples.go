@@ -32,6 +32,8 @@ var examples = map[string][]string{
 	"connect":        {"7QK2M-X9D4T-HB3WE-5NRZA", "7QK2M-X9D4T-HB3WE-5NRZA 192.168.1.5 --dir ~/nas", "", "--server 192.168.1.6"},
 	"disconnect":     {""},
 	"app-password":   {"phone", "tablet --user anna"},
+	"spool list":     {""},
+	"spool extract":  {"/var/lib/strake-spool/mount-20270102-093000-k3v7qa2m"},
 	"offline list":   {""},
 	"offline add":    {"~/Strake/home/anna/Documents"},
 	"offline remove": {"~/Strake/home/anna/Documents"},

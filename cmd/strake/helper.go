@@ -14,7 +14,12 @@ import (
 // SOURCE is a remote server (https://HOST:PORT or HOST:/VOLUME), the path of a data directory, or any word without
 // a slash for the default data directory. The options volume, token_file, secret_file and ca become the flags of
 // those names. The option for --user is username, because mount(8) reserves user.
+//
+// Under the name umount.fuse.strake, the program is the helper of umount(8).
 func helperArgs(argv []string) []string {
+	if filepath.Base(argv[0]) == "umount.fuse.strake" {
+		return append([]string{"spool", "umount", "--"}, argv[1:]...)
+	}
 	if name := filepath.Base(argv[0]); name != "mount.fuse.strake" && name != "mount.strake" {
 		return argv[1:]
 	}

@@ -16,6 +16,7 @@ func TestHelperArgs(t *testing.T) {
 		"/sbin/mount.strake nas:/ /srv -o username=ann,secret_file=/s,uid=7":      "mount --server nas --user ann --secret-file /s --options=uid=7 -- /srv",
 		"/sbin/mount.strake nas:/photos /srv -o _netdev":                          "mount --server nas --volume photos --options=_netdev -- /srv",
 		"/sbin/mount.strake /d /srv -sf -o ro":                                    "version",
+		"/sbin/umount.fuse.strake /srv -l":                                        "spool umount -- /srv -l",
 		"/sbin/mount.strake /d":                                                   "mount --help",
 	} {
 		if got := strings.Join(helperArgs(strings.Fields(in)), " "); got != want {

@@ -92,6 +92,7 @@ type cli struct {
 
 	Mount       mountCmd       `cmd:"" group:"clients" help:"Mount a volume as a local directory. With --server, it is a volume of a server elsewhere."`
 	Umount      umountCmd      `cmd:"" group:"clients" help:"Unmount a volume, after everything is saved."`
+	Spool       spoolCmd       `cmd:"" group:"clients" help:"Show or extract what mounts have not sent to their server."`
 	Pair        pairCmd        `cmd:"" group:"clients" help:"Show a code that lets a computer connect."`
 	Connect     connectCmd     `cmd:"" group:"clients" help:"Connect this computer with a code, and mount the files. 'strake pair' shows the code. The files are mounted again at each login."`
 	Disconnect  disconnectCmd  `cmd:"" group:"clients" help:"Unmount, give up access and forget the server. This undoes 'strake connect'."`

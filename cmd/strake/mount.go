@@ -37,7 +37,7 @@ type mountCmd struct {
 
 	Memory sizeFlag `help:"With --server: soft limit of the mount's process, which sizes its caches and buffers (0: it follows the machine or control group)." placeholder:"SIZE"`
 
-	Options string `help:"Mount options, as for mount(8): ro, suid, dev, noexec, noatime, noallow_other. With --user, uid=N and gid=N set the local owner. With --via nfs or 9p, the options go to the kernel." short:"o" placeholder:"LIST"`
+	Options string `help:"Mount options, as for mount(8): ro, suid, dev, noexec, noatime, noallow_other. With --server, spool=DIR keeps unsent changes in DIR, and spool=off makes each close wait for the server instead. With --user, uid=N and gid=N set the local owner. With --via nfs or 9p, the options go to the kernel." short:"o" placeholder:"LIST"`
 
 	Connected bool               `hidden:"" help:"Mount the server that strake connect has saved, whatever else the flags name."`
 	saved     *connection.Server // nil: the flags name the server
@@ -226,7 +226,7 @@ func setDoorAddress(g *globals, d api.Door, t *kernelmount.Target) error {
 
 type umountCmd struct {
 	Dir   string `arg:"" help:"Directory it is mounted at." type:"path"`
-	Force bool   `help:"Disconnect programs that have files open there. If the server is unreachable, unsaved data is lost, except in the mount of strake connect."`
+	Force bool   `help:"Disconnect programs that have files open there, and do not wait for an unreachable server. A remote mount keeps its unsent changes on this machine, and the next mount of the volume sends them."`
 }
 
 func (c *umountCmd) Run(g *globals) error {

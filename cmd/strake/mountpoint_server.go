@@ -38,6 +38,8 @@ func (c *mountCmd) runMount(g *globals, o mount.Options, ready func(hides bool))
 	defer stop()
 	if c.saved != nil {
 		o.Server = c.saved.Device.User + "@strake" // the kernel cannot change the source of a mount, so an address would go stale
+		o.User = c.saved.Device.User               // not the device, which a new pairing replaces
+		o.StoreID = func(context.Context) (string, error) { return c.saved.Server.Store, nil }
 		go c.saved.Follow(ctx)
 	}
 	p, err := c.mountPoint()
@@ -48,7 +50,7 @@ func (c *mountCmd) runMount(g *globals, o mount.Options, ready func(hides bool))
 	}
 	defer p.Close()
 	if c.Volume == c.saved.Volume {
-		o.Offline = offlineDir(c.saved)
+		o.Offline, o.OfflineKey = offlineDir(c.saved), offlineKey(c.saved)
 	}
 	p.Seal()
 	o.BeforeMount = func(context.Context) error {

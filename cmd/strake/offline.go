@@ -52,6 +52,9 @@ func printUnsent(w io.Writer, dir string, s *api.OfflineStatus, refused bool) bo
 	if s.UnsentFiles > 0 {
 		fmt.Fprintf(w, "not saved on the server yet: %s, %s. %s\n", number(int64(s.UnsentFiles), "file"), size(s.UnsentBytes), unsentOutlook(s, refused))
 	}
+	for _, name := range s.UnsentPaths {
+		inert.Fprintf(w, "  unsent: %q\n", filepath.Join(dir, name))
+	}
 	if s.DiskError != "" {
 		inert.Fprintf(w, "free some space before you log out: %s\n", s.DiskError)
 	}
@@ -59,16 +62,24 @@ func printUnsent(w io.Writer, dir string, s *api.OfflineStatus, refused bool) bo
 		inert.Fprintf(w, "the last attempt failed: %s\n", s.UnsentError)
 	}
 	for _, name := range s.Refused {
-		inert.Fprintf(w, "the server refused what was written to a file: move it elsewhere from %q\n", name)
+		inert.Fprintf(w, "the server refused what was written to a file, or never got it: move it elsewhere from %q\n", name)
+	}
+	for _, name := range s.LostFiles {
+		inert.Fprintf(w, "changes of %q are lost: check the file, and write it again\n", filepath.Join(dir, name))
 	}
 	for _, name := range s.Lost {
 		inert.Fprintf(w, "some changes were not saved, and may be lost: read %q, check your files, and then delete that report\n", name)
 	}
+	printConflicts(w, dir, s)
+	return s.UnsentFiles+len(s.Refused)+len(s.Lost)+len(s.LostFiles) > 0 || s.UnsentError != ""
+}
+
+// printConflicts lists the conflict copies that the mount at dir has made.
+func printConflicts(w io.Writer, dir string, s *api.OfflineStatus) {
 	for _, name := range s.Conflicts {
 		inert.Fprintf(w, "a file was changed on the server meanwhile, so this computer's changes are in %q. Check it: "+
 			"if only a part of a large file was written here, the rest is the server's\n", filepath.Join(dir, name))
 	}
-	return s.UnsentFiles+len(s.Refused)+len(s.Lost) > 0 || s.UnsentError != ""
 }
 
 // unsentOutlook tells the user what will happen to the unsent files.

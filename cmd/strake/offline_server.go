@@ -21,17 +21,15 @@ import (
 	"github.com/strakefs/strake/internal/core/inert"
 )
 
-// offlineDir returns the directory for the unsent writes and offline folders of a pairing. It is below the user's
-// state directory, because cleanup tools empty the cache directory.
+// offlineDir returns the directory for the unsent writes and offline folders of a pairing.
 func offlineDir(s *connection.Server) mount.OfflineDir {
-	base := os.Getenv("XDG_STATE_HOME")
-	if !filepath.IsAbs(base) {
-		home, _ := os.UserHomeDir() // without HOME, the saved connection was found through XDG_CONFIG_HOME
-		if base = filepath.Join(home, ".local", "state"); home == "" {
-			base, _ = os.UserConfigDir()
-		}
-	}
-	return mount.OfflineDir(filepath.Join(base, "strake", s.Device.ID))
+	return mount.OfflineDir(filepath.Join(mount.StateDir(), s.Device.ID))
+}
+
+// offlineKey returns the key file for offlineDir, beside the saved connection.
+func offlineKey(s *connection.Server) string {
+	file, _ := connection.DefaultFile() // s was read from it
+	return filepath.Join(filepath.Dir(string(file)), "spool-keys", s.Device.ID+".key")
 }
 
 // mountState queries the mount of 'strake connect', and returns the errors of mount.StateOf. If no mount reports
@@ -62,6 +60,8 @@ func forgetOffline(s *connection.Server) {
 	left, err := offlineDir(s).Remove()
 	if err != nil {
 		fmt.Fprintln(onTerminal(os.Stderr), "strake:", err)
+	} else {
+		_ = os.Remove(offlineKey(s)) // nothing encrypted is left
 	}
 	if left != "" {
 		inert.Fprintf(os.Stderr, "strake: what the server does not have stays in %q. Check each file: "+

@@ -156,6 +156,7 @@ func (c *sambaEnableCmd) follow(g *globals, s samba.Samba, server *client.Client
 				// All have the same source, by which Samba knows them for one file system.
 				Server: "samba", Volume: volume, Dir: m.Dir, AllowOther: true, Embedded: true, Scale: sambaScale, Revoked: m.Revoked,
 				LocalUser: &mount.LocalUser{Uid: m.Uid, Gid: m.Gid, Private: true}, HasFailover: func() bool { return false },
+				Places: g.spoolPlaces(), User: m.User.ID,
 				Dial: func(ctx context.Context, _ bool) (net.Conn, error) {
 					return server.Upgrade(ctx, path+"/"+m.User.ID, api.SessionProtocol)
 				},

@@ -38,23 +38,53 @@ func (c *statusCmd) Run(g *globals) error {
 	if saved != nil && errors.Is(err, fsapi.Access) { // a member checks their own computer
 		return c.onConnected(g, saved)
 	}
-	if !c.Check {
-		if err != nil {
-			return err
-		}
-		return g.out.value(s, func(w io.Writer) { c.print(g, w, "", &s) })
-	}
 	// A storage node of an earlier release reports only its own state.
-	if err == nil && s.StorageNode != nil && s.Health != api.HealthLost && s.Redundancy.State == "" {
+	if c.Check && err == nil && s.StorageNode != nil && s.Health != api.HealthLost && s.Redundancy.State == "" {
 		s, err = client.Invoke(g.ctx, g.client(), apiv1.ClusterStatus, api.Empty{})
 	}
 	if err != nil {
-		return exitError{exitLost, err}
+		return c.withoutServer(g, err)
 	}
-	if err := g.out.value(s, func(w io.Writer) { printCheck(w, &s) }); err != nil {
+	mounts := surveyMounts(g, false)
+	if mounts.needAttention() {
+		s.Problems = append(s.Problems, "a mount on this machine has not saved everything: 'strake spool' names the files")
+		if s.Health == api.HealthOK {
+			s.Health = api.HealthAttention
+			_, s.Summary = s.Summarize()
+		}
+	}
+	err = g.out.value(machineStatus{Status: &s, Mounts: mounts}, func(w io.Writer) {
+		if c.Check {
+			printCheck(w, &s)
+		} else {
+			c.print(g, w, "", &s)
+		}
+		mounts.print(w, false)
+	})
+	if err != nil || !c.Check {
 		return err
 	}
 	return healthExit(s.Health)
+}
+
+// machineStatus is the server's status, if there is one, with what only this machine knows.
+type machineStatus struct {
+	*api.Status
+	Connection *connectionStatus `json:"connection,omitempty"`
+	Mounts     mountReports      `json:"mounts,omitempty"`
+}
+
+// withoutServer prints the state of this machine's mounts, and then fails with the reason why there is no more.
+func (c *statusCmd) withoutServer(g *globals, reason error) error {
+	if mounts := surveyMounts(g, true); len(mounts) > 0 {
+		if err := g.out.value(machineStatus{Mounts: mounts}, func(w io.Writer) { mounts.print(w, true) }); err != nil {
+			return err
+		}
+	}
+	if c.Check {
+		return exitError{exitLost, reason}
+	}
+	return reason
 }
 
 // isBrief reports whether the output is for a person who has not asked for details.

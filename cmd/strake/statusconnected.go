@@ -31,8 +31,9 @@ type connectionStatus struct {
 
 	Offline api.OfflineStatus `json:"offline,omitzero"`
 
-	refused bool // the server refuses this computer
-	busy    bool // the mount is saving or reconnecting
+	refused       bool // the server refuses this computer
+	busy          bool // the mount is saving or reconnecting
+	othersUnsaved bool // another mount of this user needs attention
 }
 
 // saveState says whether the server has all that was written to a mount.
@@ -58,6 +59,8 @@ func (c *statusCmd) onConnected(g *globals, s *connection.Server) error {
 	if s.Dir != "" {
 		asking.Go(func() { st.askMount(g.ctx, s) })
 	}
+	var others mountReports
+	asking.Go(func() { others = surveyMounts(g, true) })
 	server, err := askServer(g.ctx, s)
 	asking.Wait()
 	if err == nil {
@@ -66,17 +69,15 @@ func (c *statusCmd) onConnected(g *globals, s *connection.Server) error {
 	if g.ctx.Err() != nil {
 		return fsapi.Wrap(fsapi.Interrupted, g.ctx.Err(), "ask for the status")
 	}
-	st.Server = s.Address()
+	st.Server, st.othersUnsaved = s.Address(), others.needAttention()
 	st.Connected = err == nil
 	if err != nil {
 		st.Error, st.refused = err.Error(), errors.Is(err, fsapi.Unauthorized)
 	}
-	both := struct {
-		*api.Status
-		Connection *connectionStatus `json:"connection"`
-	}{server, &st}
-	err = g.out.value(both, func(w io.Writer) {
-		if st.print(w); server != nil {
+	err = g.out.value(machineStatus{server, &st, others}, func(w io.Writer) {
+		st.print(w)
+		others.print(w, true)
+		if server != nil {
 			if !c.isBrief(w) {
 				fmt.Fprintln(w)
 			}
@@ -175,7 +176,7 @@ func (st *connectionStatus) exit(check bool) error {
 	switch {
 	case !st.Connected:
 		return exitError{unreachable, nil}
-	case !st.Saved || st.Dir != "" && !st.Mounted:
+	case !st.Saved || st.othersUnsaved || st.Dir != "" && !st.Mounted:
 		return exitError{attention, nil}
 	}
 	return nil

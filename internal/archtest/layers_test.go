@@ -189,7 +189,7 @@ var layers = []layer{
 	{pkg: "client/validate"},
 	{pkg: "client/volumepath", imports: "client"},
 	{pkg: "client/mountpoint", imports: "client client/transfer door/localmount"},
-	{pkg: "client/mount", imports: "door/fuse door/localmount transport/stream vfs vfs/remote vfs/offline core/osfs"},
+	{pkg: "client/mount", imports: "client door/fuse door/localmount transport/stream vfs vfs/remote vfs/offline core/osfs"},
 	{pkg: "client/manual", imports: "core/config"},
 	{pkg: "client/topscreen"},
 

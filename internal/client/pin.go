@@ -1,10 +1,12 @@
 package client
 
 import (
+	"context"
 	"net/http"
 	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -39,4 +41,15 @@ func (c *Client) checkStore(h http.Header) error {
 		return nil
 	}
 	return fsapi.Errorf(fsapi.NoDevice, "%s serves another store than the one that is mounted: it may have been installed again", c.name)
+}
+
+// StoreID asks the server for the id of its store, as in api.StoreHeader. It returns "" if there is no answer, or the
+// answer has no id.
+func (c *Client) StoreID(ctx context.Context) string {
+	resp, err := Send(ctx, c, apiv1.Healthz, "", api.Empty{}, nil, nil)
+	if err != nil {
+		return ""
+	}
+	defer resp.Body.Close()
+	return resp.Header.Get(api.StoreHeader)
 }

@@ -68,7 +68,7 @@ func (c *Client) upgrade(ctx context.Context, conn net.Conn, path, protocol stri
 	}
 	if resp.StatusCode == http.StatusSwitchingProtocols {
 		c.pin.record(resp.Header)
-		return &upgradedConn{conn, in, resp.Header.Get("Via") != ""}, nil
+		return &upgradedConn{conn, in, resp.Header.Get("Via") != "", resp.Header.Get(api.StoreHeader)}, nil
 	}
 	defer func() { _ = conn.Close() }()
 	if isREST(resp.Header) && (resp.StatusCode == http.StatusNotFound || resp.StatusCode == http.StatusMethodNotAllowed) {
@@ -119,8 +119,18 @@ func (c *Client) connect(ctx context.Context, u *url.URL) (net.Conn, error) {
 // upgradedConn reads through the buffer of the HTTP response, which may already hold bytes of the new protocol.
 type upgradedConn struct {
 	net.Conn
-	in  *bufio.Reader
-	via bool
+	in    *bufio.Reader
+	via   bool
+	store string
+}
+
+// StoreOf returns the id of the store that has accepted a connection from Upgrade, as in api.StoreHeader. It returns ""
+// for any other connection, and for nil.
+func StoreOf(c net.Conn) string {
+	if u, ok := c.(*upgradedConn); ok {
+		return u.store
+	}
+	return ""
 }
 
 // Detour reports whether a connection from Upgrade is proxied through another node.

@@ -113,7 +113,9 @@ func (m *machine) clock(ahead time.Duration) {
 }
 
 func (m *machine) command(ctx context.Context, args ...string) *exec.Cmd {
-	return m.ns.CommandContext(ctx, cmp.Or(m.other, m.bin), m.scoped(args)...)
+	cmd := m.ns.CommandContext(ctx, cmp.Or(m.other, m.bin), m.scoped(args)...)
+	cmd.Env = append(cmd.Environ(), "XDG_STATE_HOME="+m.data+".home", "XDG_CONFIG_HOME="+m.data+".home") // for the spools of mounts
+	return cmd
 }
 
 // config writes the configuration file of the machine, and returns its path.

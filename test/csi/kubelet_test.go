@@ -27,7 +27,7 @@ func TestKubelet(t *testing.T) {
 	harness.Slow(t)
 	harness.FUSE(t)
 	node := exec.Command("unshare", "--mount", "--net", "--pid", "--kill-child", "--mount-proc", "sh", "-c", `ip link set lo up && "$0"`, got(os.Executable()))
-	node.Env = append(os.Environ(), "STRAKE="+harness.Program(t), "STRAKE_CSI_SCRIPT=kubelet", "HOME=/run/home")
+	node.Env = append(os.Environ(), "STRAKE="+harness.Program(t), "STRAKE_CSI_SCRIPT=kubelet", "HOME=/run/home", "STRAKE_DATA="+t.TempDir())
 	if out, err := node.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
@@ -46,6 +46,7 @@ func playKubelet(k *kube) {
 	playWholeVolume(k)
 	playRepair(k)
 	playUpgrade(k)
+	playLoss(k)
 	for _, m := range mountinfo.Table("self") {
 		if _, foreign := mountinfo.At(inherited, m.At); !foreign {
 			want(m.Type != fusemount.Type || filepath.Dir(filepath.Dir(m.At)) == mountsDir, "%s is still mounted", m.At)
@@ -200,8 +201,13 @@ func container(volume string) (inside string, stop func()) {
 	}
 }
 
-// killMount kills the process behind all mounts, and waits for its end.
+// killMount kills the process behind all mounts, and waits for its end. Nothing is unsaved then, or an unpublish would fail.
 func killMount() {
+	shell(os.Getenv("STRAKE") + " spool")
+	killMountNow()
+}
+
+func killMountNow() {
 	pid := mountProcess()
 	must(syscall.Kill(pid, syscall.SIGKILL))
 	eventually(func() error {
@@ -243,6 +249,22 @@ func playRepair(k *kube) {
 	stop()
 	k.take(v, "b", "c", "d")
 	k.take(late, "late")
+}
+
+// playLoss kills the process behind the mounts after it has reported a loss. The pod's unpublish fails, but only once.
+func playLoss(k *kube) {
+	v := k.create(claim("loss", 16*mib, many))
+	at := k.give(v, many, "a", false)
+	fill(at)
+	shell(os.Getenv("STRAKE") + " spool")
+	for _, marker := range got(filepath.Glob(os.Getenv("STRAKE_DATA") + "/spool/*/clean")) {
+		write(filepath.Dir(marker)+"/lost-1.txt", `"/letter" was not saved.`)
+	}
+	killMountNow()
+	repaired(at)
+	_, err := k.NodeUnpublishVolume(ctx(), &spec.NodeUnpublishVolumeRequest{VolumeId: v.GetVolumeId(), TargetPath: at})
+	want(err != nil && strings.Contains(err.Error(), "/letter"), "unpublish after a loss: %v", err)
+	k.take(v, "a")
 }
 
 // playUpgrade starts the driver on the mounts of release 0.8: they are at the staging path itself, all are peers, and a

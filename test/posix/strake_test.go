@@ -81,7 +81,7 @@ func TestStrake(t *testing.T) {
 func TestStrakeRemote(t *testing.T) {
 	harness.Slow(t)
 	s := serve(t, "--listen", "127.0.0.1:0")
-	s.run("mount", "--server", s.rest, "--token-file", filepath.Join(s.data, "token"), s.mnt())
+	s.run("mount", "--data", s.data, "--server", s.rest, "--token-file", filepath.Join(s.data, "token"), s.mnt())
 	Run(t, s.mnt(), Options{Names: 1000, Rounds: harness.Size(100, 400)})
 	s.run("umount", s.mnt())
 	s.end()
@@ -94,7 +94,7 @@ func TestShared(t *testing.T) {
 	other := filepath.Join(s.dir, "other")
 	t.Cleanup(func() { unix.Unmount(other, unix.MNT_DETACH) })
 	for _, dir := range []string{s.mnt(), other} {
-		s.run("mount", "--server", s.rest, "--token-file", filepath.Join(s.data, "token"), dir)
+		s.run("mount", "--data", s.data, "--server", s.rest, "--token-file", filepath.Join(s.data, "token"), dir)
 	}
 	const times = 100
 	var both sync.WaitGroup

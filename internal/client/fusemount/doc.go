@@ -29,5 +29,5 @@
 // # State
 //
 // The package persists no state. The kernel's mount tables show which volumes are mounted and where they are
-// used.
+// used. The mount processes keep their spools in the host's usual place, so that any later generation delivers them.
 package fusemount

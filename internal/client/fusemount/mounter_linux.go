@@ -33,9 +33,11 @@ type Options struct {
 	Outside string // path of Dir on the host; equal to Dir unless this program is in a container
 	Server  string // comma-separated URLs; Token needs the write role there
 	Token   string
-	Data    string // used if Server is empty: host path of the data directory of a node in a cluster with failover
-	CA      string // optional PEM file with CA certificates to trust in addition to the host's
-	Log     *slog.Logger
+	// Data is the host's path for --data, which places the spools; "": the default. If Server is empty, it is the data
+	// directory of a node in a cluster with failover.
+	Data string
+	CA   string // optional PEM file with CA certificates to trust in addition to the host's
+	Log  *slog.Logger
 }
 
 // Mounter mounts a server's volumes on demand and bind-mounts directories from them. Safe for concurrent use.
@@ -46,9 +48,11 @@ type Mounter struct {
 	needsRepair atomic.Bool // set when volume finds a dead mount, so that Tend runs a repair
 	repairMu    sync.Mutex  // taken before mu
 
-	mu     sync.Mutex           // serializes mounts, bind mounts and unmounts
-	copied bool                 // copySelf has succeeded; guarded by mu
-	idle   map[string]time.Time // when each mount point became unused; guarded by mu
+	mu   sync.Mutex           // serializes mounts, bind mounts and unmounts
+	idle map[string]time.Time // when each mount point became unused; guarded by mu
+
+	copyMu sync.Mutex // taken after mu
+	copied bool       // copySelf has succeeded; guarded by copyMu
 }
 
 // New returns a Mounter and creates Options.Dir. The Mounter adopts the mounts that a predecessor left there.
@@ -123,9 +127,6 @@ func (m *Mounter) volume(ctx context.Context, name string) (dir string, err erro
 		return "", err
 	}
 	args := []string{"mount", "--server=" + m.o.Server, "--volume=" + name, "--options=fsname=" + m.o.Name + ":" + escaped}
-	if m.o.Server == "" {
-		args = append(args, "--data="+m.o.Data)
-	}
 	if m.o.CA != "" {
 		args = append(args, "--ca="+filepath.Join(m.o.Outside, m.generation+pemSuffix))
 	}
@@ -142,7 +143,7 @@ func (m *Mounter) volume(ctx context.Context, name string) (dir string, err erro
 // outside translates a path below Options.Dir to its path on the host.
 func (m *Mounter) outside(dir string) string { return m.o.Outside + strings.TrimPrefix(dir, m.o.Dir) }
 
-// strake runs this program on the host with the given arguments. REQUIRES m.mu.
+// strake runs this program on the host with the given arguments.
 func (m *Mounter) strake(ctx context.Context, args ...string) error {
 	on, err := thisMachine()
 	if err != nil {
@@ -160,12 +161,17 @@ func (m *Mounter) strake(ctx context.Context, args ...string) error {
 		return fsapi.Wrap(fsapi.IO, err, "find this program")
 	}
 	env = append(env, "STRAKE_TOKEN="+m.o.Token, "STRAKE_TOKEN_FILE=", "STRAKE_SERVER=", "STRAKE_CA=")
+	if m.o.Data != "" {
+		env = append(env, "STRAKE_DATA="+m.o.Data)
+	}
 	return on.run(ctx, env, append([]string{program}, args...)...)
 }
 
 // copySelf copies this executable into Options.Dir, because the host cannot see the container's other files. It
-// replaces an older copy by rename, which does not disturb the processes that run it. REQUIRES m.mu.
+// replaces an older copy by rename, which does not disturb the processes that run it.
 func (m *Mounter) copySelf() error {
+	m.copyMu.Lock()
+	defer m.copyMu.Unlock()
 	name := filepath.Join(m.o.Dir, "strake")
 	if m.copied || sameFile("/proc/self/exe", name) {
 		m.copied = true
@@ -281,7 +287,7 @@ func (m *Mounter) sweep(ctx context.Context, own []mountinfo.Mount) {
 			continue
 		}
 		if err := m.unmountIdle(ctx, o, used); err != nil {
-			m.o.Log.Warn("an unused Strake volume stays mounted", "dir", o.At, "err", err)
+			m.o.Log.Warn("an unused Strake volume was not unmounted cleanly", "dir", o.At, "err", err)
 		}
 	}
 }

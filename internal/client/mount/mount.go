@@ -1,32 +1,30 @@
 package mount
 
 import (
-	"bufio"
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
-	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
-	"strings"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/host"
 	"github.com/strakefs/strake/internal/core/memory"
+	"github.com/strakefs/strake/internal/core/mountinfo"
 	"github.com/strakefs/strake/internal/core/sdnotify"
 	"github.com/strakefs/strake/internal/core/telemetry"
 	"github.com/strakefs/strake/internal/door/fuse"
 	"github.com/strakefs/strake/internal/door/localmount"
-	"github.com/strakefs/strake/internal/transport/stream"
-	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/offline"
 	"github.com/strakefs/strake/internal/vfs/remote"
 )
@@ -39,7 +37,7 @@ type Options struct {
 	HasFailover func() bool // reports whether Dial can find another leader
 	Volume      string      // "": the default one
 	Dir         string      // made if missing
-	Options     string      // as of mount(8)
+	Options     string      // as of mount(8), and spool=DIR or spool=off
 	AllowOther  bool
 	Scale       memory.Scale // of caches and buffers; 0: 1
 	// LocalUser is the local account that owns the files of the user whom Dial signs in as. It is nil if Dial
@@ -57,6 +55,14 @@ type Options struct {
 	// instead of waiting for it, and keeps unsent writes and offline folders in this directory. It needs
 	// LocalUser.
 	Offline OfflineDir
+	// OfflineKey is the preferred key file for Offline.
+	OfflineKey string
+	// Places has the spool, unless Offline is set, and the orphans to deliver.
+	Places Places
+	// User names the user whom Dial signs in as; "": none. A mount delivers only the orphans of its own user.
+	User string
+	// StoreID, where set, returns the store's id if the connections of Dial do not have it (client.StoreOf).
+	StoreID func(context.Context) (string, error)
 }
 
 // LocalUser is the local owner of a user's files.
@@ -82,291 +88,240 @@ const (
 	unreachableTimeout = 7 * time.Second
 )
 
-// volume is a remote.FS, or an offline.FS.
-type volume interface {
-	vfs.FS
-	Volume() string
-	Close(ctx context.Context) error
+// remoteMount is a mount that Run serves. Safe for concurrent use.
+type remoteMount struct {
+	o       Options
+	log     *slog.Logger
+	rec     record    // constant once the kernel has mounted
+	owner   io.Closer // of the spool; nil if there is none, or it is Options.Offline
+	fs      *offline.FS
+	server  localmount.Server
+	mounted atomic.Bool            // server is set
+	store   atomic.Pointer[string] // the store of the first connection that has named one
+	orphans orphanSender
+
+	syncs struct { // read-locked during a sync
+		sync.RWMutex
+		closed bool
+	}
+	closing    context.Context // ends before fs is closed
+	beginClose context.CancelFunc
+	requests   chan bool // unmount requests; true does not wait for the server
+	ended      chan struct{}
+	err        error                 // of the unmount; valid once ended is closed
+	final      atomic.Pointer[State] // set once the session is closed
+	lost       atomic.Pointer[error] // the first loss that a barrier has reported
+	replies    sync.WaitGroup        // to clients of the control socket
 }
 
 // Run mounts the volume, calls ready, and serves until ctx ends or the volume is unmounted. It then waits
 // until the server has made everything durable, and logs while that takes long. A value on again, sent when
-// the user interrupts once more, gives up what is not saved. hides tells ready that the mount covers existing
-// files.
-func Run(ctx context.Context, again <-chan struct{}, a Options, ready func(hides bool)) error {
+// the user interrupts once more, ends the wait, and leaves the rest in the spool. Run fails unless the server has
+// everything. hides tells ready that the mount covers existing files.
+func Run(ctx context.Context, again <-chan struct{}, o Options, ready func(hides bool)) error {
 	log, err := telemetry.NewLogger(os.Stderr, "info", "text")
 	if err != nil {
 		return err
 	}
-	o := localmount.Options{Options: fuse.Options{Dir: a.Dir, AllowOther: a.AllowOther, Scale: a.Scale}}
-	if a.LocalUser != nil {
-		o.Owner = &a.LocalUser.Uid
-	}
-	if err := o.Set(a.Options); err != nil {
+	m := &remoteMount{o: o, log: log, requests: make(chan bool), ended: make(chan struct{})}
+	m.closing, m.beginClose = context.WithCancel(context.Background())
+	defer m.beginClose()
+	local, err := m.open(ctx)
+	if err != nil {
+		m.releaseSpool()
 		return err
 	}
-	dir, err := filepath.Abs(a.Dir)
-	if err != nil {
-		return fsapi.Wrap(fsapi.Invalid, err, "find mount directory "+a.Dir)
+	if err := m.attach(ctx, local); err != nil {
+		closeErr := m.fs.Close(ctx)
+		m.releaseSpool()
+		return errors.Join(err, closeErr)
 	}
+	stopListening, err := m.listen()
+	if err != nil {
+		log.Warn("strake umount will not wait until everything is saved", "err", err)
+		stopListening = func() {}
+	}
+	var delivering sync.WaitGroup
+	if !local.ReadOnly {
+		delivering.Go(func() { m.watchOrphans(m.closing) })
+	}
+	ready(m.server.Hides())
+	m.notify("READY=1")
+
+	force := m.awaitUnmount(ctx)
+	m.notify("STOPPING=1")
+	m.err = m.unmount(ctx, again, force)
+	delivering.Wait()
+	m.final.Store(new(m.state()))
+	m.releaseSpool() // before the replies, since the next mount may follow at once
+	stopListening()
+	close(m.ended)
+	m.replies.Wait()
+	return m.err
+}
+
+// open creates the spool, opens the session, and returns the options for the kernel's mount.
+func (m *remoteMount) open(ctx context.Context) (*localmount.Options, error) {
+	local := &localmount.Options{Options: fuse.Options{Dir: m.o.Dir, AllowOther: m.o.AllowOther, Scale: m.o.Scale}}
+	if m.o.LocalUser != nil {
+		local.Owner = &m.o.LocalUser.Uid
+	}
+	spoolOption, options, err := cutSpoolOption(m.o.Options)
+	if err != nil {
+		return nil, err
+	}
+	if err := local.Set(options); err != nil {
+		return nil, err
+	}
+	dir, err := filepath.Abs(m.o.Dir)
+	if err != nil {
+		return nil, fsapi.Wrap(fsapi.Invalid, err, "find mount directory "+m.o.Dir)
+	}
+	m.rec = record{
+		LocalUser: m.o.LocalUser, Dir: resolve(mountinfo.Table("self"), dir), Data: m.o.Places.Data, Laptop: m.o.Offline != "",
+		Socket: controlSocket(dir), MountNS: namespace("mnt"), NetNS: namespace("net"),
+	}
+	session := m.sessionOptions(local.ReadOnly)
+	m.orphans = orphanSender{places: m.o.Places, session: session, log: m.log, retryAt: map[spool]time.Time{}, logged: map[spool]string{}}
+	if filepath.IsAbs(spoolOption) {
+		m.orphans.places.roots = append(slices.Clip(m.o.Places.roots), root{dir: spoolOption})
+	}
+	var noSpool error
+	switch {
+	case m.rec.Laptop && spoolOption != "":
+		return nil, fsapi.Errorf(fsapi.Invalid, "the mount of strake connect keeps its spool in %s: leave out the mount option spool", m.o.Offline)
+	case m.rec.Laptop:
+		session.Soft = unreachableTimeout
+		m.rec.Spool, m.rec.KeyFile = m.o.Offline, keyApart(m.o.OfflineKey, string(m.o.Offline), m.rec.Dir)
+	case !local.ReadOnly && spoolOption != spoolOff:
+		m.owner, noSpool = m.o.Places.newSpool(spoolOption, &m.rec)
+	}
+	session.Dir, session.LocalUser, session.AwaitWatchers = dir, m.o.LocalUser, m.settle
+	session.ServersChanged, session.OnRevoked = m.o.ServersChanged, m.o.Revoked
+	localmount.Suit(&session, local)
+	if m.fs, err = openFS(ctx, &m.rec, session); err != nil {
+		return nil, err
+	}
+	if noSpool != nil {
+		m.log.Warn("there is no disk for unsent changes, so closing a file waits for the server: name one with the mount option spool=DIR", "why", noSpool)
+	}
+	return local, nil
+}
+
+func openFS(ctx context.Context, r *record, o remote.Options) (*offline.FS, error) {
+	return offline.Open(ctx, offline.Disk{Dir: r.Spool, KeyFile: r.KeyFile}, o)
+}
+
+// sessionOptions returns the options that the mount's session shares with those that deliver orphans.
+func (m *remoteMount) sessionOptions(readOnly bool) remote.Options {
 	machine, err := os.Hostname()
 	if err != nil {
 		machine = "unknown"
 	}
-	var mounted atomic.Pointer[localmount.Server] // nil until the kernel has mounted the volume
-	session := remote.Options{
-		AwaitWatchers: func(ctx context.Context) error {
-			if m := mounted.Load(); m != nil {
-				return (*m).Settle(ctx)
-			}
-			return nil
-		},
+	return remote.Options{
 		IdleTimeout: func() time.Duration {
-			if a.HasFailover() {
+			if m.o.HasFailover() {
 				return FailoverTimeout
-			} else if a.Offline != "" {
+			} else if m.o.Offline != "" {
 				return laptopIdleTimeout
 			}
 			return 0
 		},
-		Dial: func(ctx context.Context) (net.Conn, error) { return a.Dial(ctx, o.ReadOnly) }, Volume: a.Volume, Host: machine, Dir: dir, Version: api.Version(),
-		LocalUser: a.LocalUser, SinceBoot: host.Uptime, Log: log, ServersChanged: a.ServersChanged, OnRevoked: a.Revoked, MemoryScale: a.Scale,
+		Dial: func(ctx context.Context) (net.Conn, error) {
+			conn, err := m.o.Dial(ctx, readOnly)
+			if store := client.StoreOf(conn); store != "" {
+				m.store.CompareAndSwap(nil, &store)
+			}
+			return conn, err
+		},
+		Volume: m.o.Volume, Host: machine, Version: api.Version(), SinceBoot: host.Uptime, Log: m.log, MemoryScale: m.o.Scale,
 	}
-	localmount.Suit(&session, &o)
-	var fs volume
-	if a.Offline != "" {
-		session.Soft = unreachableTimeout
-		fs, err = offline.Open(ctx, offline.Disk{Dir: a.Offline}, session)
-	} else {
-		fs, err = offline.Open(ctx, offline.Disk{}, session)
-	}
-	if err != nil {
-		return err
-	}
-	o.FS, o.Log, o.Shared = fs, log, true
-	if o.Name == "" { // else fsname is among the options
-		o.Name = a.Server
-		if volume := cmp.Or(a.Volume, fs.Volume()); volume != "" { // unknown without the server
-			o.Name += "/" + volume
-		}
-	}
-	o.EntryTimeout, o.AttrTimeout, o.NegativeTimeout = kernelCacheTimeout, kernelCacheTimeout, kernelCacheTimeout
-	o.Watched = func() bool { return true }
-	if a.BeforeMount != nil {
-		if err := a.BeforeMount(ctx); err != nil {
-			return errors.Join(err, fs.Close(ctx))
-		}
-	}
-	m, err := localmount.Mount(o)
-	if err != nil {
-		return errors.Join(err, fs.Close(ctx))
-	}
-	mounted.Store(&m)
-	at := &remoteMount{fs: fs, mount: m, log: log, ended: make(chan struct{}), embedded: a.Embedded}
-	if err := at.listen(dir); err != nil {
-		log.Warn("strake umount will not wait until everything is saved", "err", err)
-	}
-	ready(m.Hides())
-	at.notify("READY=1")
-	return at.wait(ctx, again)
 }
 
-// remoteMount is a running mount.
-type remoteMount struct {
-	fs       volume
-	mount    localmount.Server
-	log      *slog.Logger
-	l        net.Listener // the control socket; nil: there is none
-	requests chan bool    // unmount requests; true forces the unmount even if data is lost
-	ended    chan struct{}
-	err      error          // of the unmount; valid once ended is closed
-	replies  sync.WaitGroup // to clients of the control socket
-	embedded bool           // see Options.Embedded
+// attach delivers the orphans, and has the kernel mount the session.
+func (m *remoteMount) attach(ctx context.Context, local *localmount.Options) (err error) {
+	local.FS, local.Log, local.Shared = mountedFS{m.fs}, m.log, true
+	if local.Name == "" { // else fsname is among the options
+		local.Name = m.o.Server
+		if volume := cmp.Or(m.o.Volume, m.fs.Volume()); volume != "" { // unknown without the server
+			local.Name += "/" + volume
+		}
+	}
+	local.EntryTimeout, local.AttrTimeout, local.NegativeTimeout = kernelCacheTimeout, kernelCacheTimeout, kernelCacheTimeout
+	local.Watched = func() bool { return true }
+	m.rec.Source = local.Name
+	if m.rec.Identity, err = m.identify(ctx); err != nil && !m.rec.Laptop { // a laptop mounts without its server
+		return err
+	}
+	if m.owner != nil { // before the first write: no mount would deliver a spool without an identity
+		if err := spool(m.rec.Spool).save(&m.rec); err != nil {
+			return fsapi.Errorf(fsapi.IO, "prepare the spool: %w. Free some space, or mount with -o spool=off", err)
+		}
+	}
+	if !local.ReadOnly && !m.rec.Laptop {
+		waiting, cancel := context.WithTimeout(ctx, orphanWait)
+		m.orphans.deliverAll(waiting, m.rec.Identity)
+		cancel()
+	}
+	if m.o.BeforeMount != nil {
+		if err := m.o.BeforeMount(ctx); err != nil {
+			return err
+		}
+	}
+	if m.server, err = localmount.Mount(*local); err != nil {
+		return err
+	}
+	m.mounted.Store(true)
+	return nil
+}
+
+// identify asks the server for the mount's identity. Volume is 0 after an error.
+func (m *remoteMount) identify(ctx context.Context) (id identity, err error) {
+	id.User = m.o.User
+	if store := m.store.Load(); store != nil {
+		id.Store = *store
+	} else if m.o.StoreID != nil {
+		if id.Store, err = m.o.StoreID(ctx); err != nil {
+			return id, err
+		}
+	}
+	id.Volume, err = volumeIdentity(ctx, m.fs.Session())
+	return id, err
+}
+
+// watchOrphans delivers orphans until ctx ends.
+func (m *remoteMount) watchOrphans(ctx context.Context) {
+	id := m.rec.Identity
+	for clock.Sleep(ctx, clock.Real, orphanScan) == nil {
+		switch {
+		case !m.fs.Session().Presence.Connected():
+		case id.Volume == 0:
+			id, _ = m.identify(ctx) // tried again at the next scan
+		default:
+			m.orphans.deliverAll(ctx, id)
+		}
+	}
+}
+
+// releaseSpool removes the spool, or leaves it as an orphan. The session must be closed.
+func (m *remoteMount) releaseSpool() {
+	if m.owner != nil {
+		spool(m.rec.Spool).removeIfEmpty(&m.rec)
+		_ = m.owner.Close()
+	}
+}
+
+// settle implements remote.Options.AwaitWatchers.
+func (m *remoteMount) settle(ctx context.Context) error {
+	if !m.mounted.Load() {
+		return nil
+	}
+	return m.server.Settle(ctx)
 }
 
 // notify reports a state to systemd, unless the mount is embedded.
-func (a *remoteMount) notify(state string) {
-	if !a.embedded {
+func (m *remoteMount) notify(state string) {
+	if !m.o.Embedded {
 		sdnotify.Notify(state)
 	}
-}
-
-// wait serves until the mount has ended.
-func (a *remoteMount) wait(ctx context.Context, again <-chan struct{}) error {
-	force := make(chan struct{}, 1)
-	select {
-	case <-ctx.Done():
-	case <-a.mount.Done():
-	case now := <-a.requests:
-		if now {
-			force <- struct{}{}
-		}
-	}
-	a.notify("STOPPING=1")
-	a.err = a.unmount(again, force)
-	close(a.ended)
-	if a.l != nil {
-		_ = a.l.Close()
-		a.replies.Wait()
-	}
-	return a.err
-}
-
-// progressInterval is how often a slow unmount logs that it waits.
-const progressInterval = 5 * time.Second
-
-// unmount unmounts, and waits for the server to save everything. Programs that use the mount get the same
-// grace as requests to a stopping server.
-func (a *remoteMount) unmount(again <-chan struct{}, force chan struct{}) error {
-	busy, cancel := context.WithTimeout(context.Background(), stream.ShutdownGrace)
-	defer cancel()
-	err := a.mount.Unmount(busy)
-	saving, giveUp := context.WithCancel(context.Background())
-	defer giveUp()
-	saved := make(chan error, 1)
-	go func() { saved <- a.fs.Close(saving) }()
-	for {
-		select {
-		case serr := <-saved:
-			return errors.Join(err, serr)
-		case <-again:
-			giveUp()
-		case <-force:
-			giveUp()
-		case now := <-a.requests:
-			if now {
-				giveUp()
-			}
-		case <-time.After(progressInterval):
-			if !a.embedded {
-				sdnotify.ExtendStop()
-			}
-			a.log.Warn("waiting for the server, to save what was written: ask again, or use strake umount --force, to lose it")
-		}
-	}
-}
-
-// controlSocket returns where the process that has mounted dir listens.
-func controlSocket(dir string) string {
-	base := filepath.Join(host.RunDir, "strake")
-	if uid := os.Getuid(); uid != 0 {
-		if base = os.Getenv("XDG_RUNTIME_DIR"); base == "" {
-			base = filepath.Join(os.TempDir(), fmt.Sprint("strake-", uid))
-		} else {
-			base = filepath.Join(base, "strake")
-		}
-	}
-	space, _ := os.Readlink("/proc/self/ns/mnt") // containers may share the socket directory and use the same mount point
-	sum := sha256.Sum256([]byte(dir + "\x00" + space))
-	return filepath.Join(base, "mount-"+hex.EncodeToString(sum[:8])+".sock")
-}
-
-// LogPath returns the log file of a background mount at dir.
-func LogPath(dir string) string { return strings.TrimSuffix(controlSocket(dir), ".sock") + ".log" }
-
-// listen opens the control socket.
-func (a *remoteMount) listen(dir string) error {
-	a.requests = make(chan bool)
-	l, err := stream.ListenSocket(controlSocket(dir))
-	if err != nil {
-		return err
-	}
-	a.l = l
-	go func() { // until the listener is closed
-		for {
-			c, err := l.Accept()
-			if err != nil {
-				return
-			}
-			a.replies.Go(func() { a.serveControl(c) })
-		}
-	}()
-	return nil
-}
-
-// busyPrefix begins the reply if the mount is in use and stays.
-const busyPrefix = "busy: "
-
-// serveControl serves one connection to the control socket. An unmount request is one line, "umount" or "force".
-// The reply is sent when the mount has ended, and is an empty line on success or else the error.
-func (a *remoteMount) serveControl(c net.Conn) {
-	defer func() { _ = c.Close() }()
-	_ = c.SetDeadline(time.Now().Add(time.Second))
-	word, err := bufio.NewReader(c).ReadString('\n')
-	if word == stateRequest || word == refreshRequest {
-		a.serveState(c, word == refreshRequest)
-	}
-	if err != nil { // includes state requests, which end without a newline
-		return
-	}
-	force := word == "force\n"
-	if !force {
-		if err := a.free(); err != nil {
-			_ = c.SetDeadline(time.Now().Add(time.Second))
-			_, _ = fmt.Fprintln(c, busyPrefix+err.Error())
-			return
-		}
-	}
-	select {
-	case a.requests <- force:
-	case <-a.ended:
-	}
-	<-a.ended
-	_ = c.SetDeadline(time.Now().Add(time.Second))
-	text := ""
-	if a.err != nil {
-		text = strings.ReplaceAll(a.err.Error(), "\n", "; ")
-	}
-	_, _ = fmt.Fprintln(c, text) // the caller may have gone
-}
-
-// free calls localmount.Server.Free, unless ending the mount would lose unsent writes.
-func (a *remoteMount) free() error {
-	if laptop, ok := a.fs.(*offline.FS); ok {
-		if err := laptop.CanClose(); err != nil {
-			return fmt.Errorf("%w: free some space or connect to the server, and try again", err)
-		}
-	}
-	return a.mount.Free()
-}
-
-// Running reports whether Run serves dir, an absolute path, in a process of this user.
-func Running(dir string) bool {
-	c, err := net.DialTimeout("unix", controlSocket(dir), time.Second)
-	if err == nil {
-		_ = c.Close()
-	}
-	return err == nil
-}
-
-// Unmount ends a mount that Run serves in another process, and returns when everything is saved. With force it
-// gives up what cannot be saved now. fsapi.NotExist if no such process has mounted dir.
-func Unmount(ctx context.Context, dir string, force bool) error {
-	dir, err := filepath.Abs(dir)
-	if err != nil {
-		return fsapi.Wrap(fsapi.Invalid, err, "find mount directory "+dir)
-	}
-	c, err := (&net.Dialer{}).DialContext(ctx, "unix", controlSocket(dir))
-	if err != nil {
-		return fsapi.Errorf(fsapi.NotExist, "no volume of another machine is mounted at %s by this user", dir)
-	}
-	defer func() { _ = c.Close() }()
-	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
-	defer stop()
-	word := map[bool]string{false: "umount", true: "force"}[force]
-	if _, err := fmt.Fprintln(c, word); err != nil {
-		return fsapi.Wrap(fsapi.IO, err, "ask for the end of the mount")
-	}
-	line, err := bufio.NewReader(c).ReadString('\n')
-	switch line = strings.TrimSpace(line); {
-	case ctx.Err() != nil:
-		return fsapi.Errorf(fsapi.Interrupted, "%s is being unmounted: it ends when everything is saved", dir)
-	case err != nil:
-		return fsapi.Wrap(fsapi.IO, err, "wait for the end of the mount")
-	case strings.HasPrefix(line, busyPrefix):
-		return fsapi.Errorf(fsapi.Busy, "%s", strings.TrimPrefix(line, busyPrefix))
-	case line != "":
-		return fsapi.Errorf(fsapi.Lost, "%s", line)
-	}
-	return nil
 }

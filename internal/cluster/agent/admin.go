@@ -38,9 +38,9 @@ func (l *Agent) endpoints() []rest.Endpoint {
 		rest.Raw(apiv1.AnyAdminQuery, rest.RoleAdmin, nil).Refused(l.errNotLeader()),
 		rest.Raw(apiv1.AnyAdminChange, rest.RoleAdmin, nil).Refused(l.errNotLeader()),
 		rest.Raw(apiv1.AnyClusterChange, rest.RoleAdmin, nil).Refused(l.errNotLeader()),
-		rest.Upgrade(apiv1.Session, rest.RoleWrite, api.SessionProtocol, l.serveMount(false)).
+		rest.Upgrade(apiv1.Session, rest.RoleWrite, api.SessionProtocol, l.serveMount(false)).WithStoreID(l.askStoreID).
 			WithSummary("The connections of a mount on this machine, to the leader."),
-		rest.Upgrade(apiv1.ReadOnlySession, rest.RoleRead, api.SessionProtocol, l.serveMount(true)).
+		rest.Upgrade(apiv1.ReadOnlySession, rest.RoleRead, api.SessionProtocol, l.serveMount(true)).WithStoreID(l.askStoreID).
 			WithSummary("The same for a mount that only reads."),
 	}
 }

@@ -78,7 +78,8 @@ type Agent struct {
 	term    atomic.Uint64 // of the last heartbeat
 	voterMu sync.Mutex    // held by becomeVoter
 
-	refused atomic.Pointer[error] // why the leader rejected this node's registration, or nil
+	storeID atomic.Pointer[string] // nil until a leader has named it
+	refused atomic.Pointer[error]  // why the leader rejected this node's registration, or nil
 
 	abandoned atomic.Bool // unsaved data was given up: exit without closing anything
 

@@ -35,7 +35,7 @@ type Mounts struct {
 	closed  bool                          // guarded by mu
 }
 
-// NewMounts returns an empty set of mounts. A signal on again makes a stopping mount abandon its unsaved data.
+// NewMounts returns an empty set of mounts. A signal on again makes a stopping mount leave its unsaved data in its spool.
 func NewMounts(cfg *config.Config, log *slog.Logger, again <-chan struct{}) *Mounts {
 	return &Mounts{cfg: cfg, log: log, again: again, stops: map[string]context.CancelFunc{}}
 }
@@ -153,11 +153,12 @@ func (m *Mounts) start(o mount.Options) <-chan error {
 func (m *Mounts) serve(ctx context.Context, o mount.Options, tried func(error)) {
 	defer tried(nil)
 	o.HasFailover, o.Embedded = func() bool { return true }, true
+	o.Places = mount.InData(m.cfg.Data.Dir)
 	for logged := ""; ; {
 		mounted := false
 		route, err := forward.NewVolumeDialer(ctx, m.cfg.Data.Dir, o.Volume)
 		if err == nil {
-			o.Dial = route.Dial
+			o.Dial, o.StoreID = route.Dial, route.StoreID
 			err = mount.Run(ctx, m.again, o, func(hides bool) {
 				mounted = true
 				m.log.Info("the files are mounted", "dir", o.Dir)
@@ -168,7 +169,7 @@ func (m *Mounts) serve(ctx context.Context, o mount.Options, tried func(error)) 
 				tried(nil)
 			})
 		}
-		if err == nil || ctx.Err() != nil || errors.Is(err, errUnwanted) {
+		if mounted || ctx.Err() != nil || errors.Is(err, errUnwanted) { // an unmount holds even if it fails
 			if err != nil && mounted {
 				m.log.Error("the mount ended, and not everything was saved", "dir", o.Dir, "err", err)
 			}

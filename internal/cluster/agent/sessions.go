@@ -65,7 +65,25 @@ func (l *Agent) dialLeader(ctx context.Context, readOnly bool) (net.Conn, error)
 	if err != nil {
 		return nil, err
 	}
-	return client.UpgradeOn(ctx, conn, apiv1.SessionFor(readOnly).Path, api.SessionProtocol)
+	conn, err = client.UpgradeOn(ctx, conn, apiv1.SessionFor(readOnly).Path, api.SessionProtocol)
+	if id := client.StoreOf(conn); id != "" {
+		l.storeID.Store(&id)
+	}
+	return conn, err
+}
+
+// askStoreID returns the store's id, or "" if no leader has answered yet. A mount labels its spool with it, so it must
+// not depend on whether this node leads.
+func (l *Agent) askStoreID(ctx context.Context) string {
+	if id := l.storeID.Load(); id != nil {
+		return *id
+	}
+	conn, err := l.dialLeader(ctx, true)
+	if err != nil {
+		return ""
+	}
+	defer func() { _ = conn.Close() }()
+	return client.StoreOf(conn)
 }
 
 // serveMount returns the handler for connections of mounts on this machine.

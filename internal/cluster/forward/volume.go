@@ -76,6 +76,16 @@ func (r *VolumeDialer) Dial(ctx context.Context, readOnly bool) (net.Conn, error
 	return remote.RoutedConn{Conn: c, Volume: r.name, VolumeID: fsapi.VolumeID(r.number)}, nil
 }
 
+// StoreID implements mount.Options.StoreID. It asks the first group, whose id does not change when the volume moves.
+func (r *VolumeDialer) StoreID(ctx context.Context) (string, error) {
+	c, err := Dial(ctx, r.dir.Path, true)
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = c.Close() }()
+	return client.StoreOf(c), nil
+}
+
 // lookUp asks the first group where the volume is now.
 func (r *VolumeDialer) lookUp() (any, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)

@@ -47,6 +47,19 @@ func Upgrade(route apiv1.Route, role Role, protocol string, fn func(ctx context.
 		})
 }
 
+// WithStoreID returns a copy of e that sends the result of id, unless it is "", as api.StoreHeader. It is for a door
+// that does not know Options.StoreID when it opens.
+func (e Endpoint) WithStoreID(id func(context.Context) string) Endpoint {
+	serve := e.serve
+	e.serve = func(w http.ResponseWriter, r *http.Request) error {
+		if store := id(r.Context()); store != "" {
+			w.Header().Set(api.StoreHeader, store)
+		}
+		return serve(w, r)
+	}
+	return e
+}
+
 // ForwardedConn marks a connection that another node has forwarded.
 type ForwardedConn interface{ Forwarded() }
 

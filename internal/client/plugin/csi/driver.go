@@ -34,6 +34,8 @@ type Locator struct {
 type Mounter interface {
 	// Show mounts the directory name of a Strake volume on at. An empty volume selects the default one.
 	Show(ctx context.Context, volume, name, at string) error
+	// Sync makes durable what was written through the mount on at. It waits for a bounded time.
+	Sync(ctx context.Context, at string) error
 	// Repair replaces the mounts whose process has exited.
 	Repair(ctx context.Context) error
 	// Keeps reports whether at is one of the Mounter's internal mount points.

@@ -14,7 +14,7 @@ import (
 )
 
 // fuseStager stages filesystem volumes as FUSE mounts. It is nil on a node without FUSE: stage then fails, and
-// repairIfDead does nothing.
+// sync and repairIfDead do nothing.
 type fuseStager struct {
 	mounter Mounter
 	c       *client.Client
@@ -33,6 +33,18 @@ func (m *fuseStager) repairIfDead(ctx context.Context, dir string) error {
 	}
 	return cmp.Or(err, fsapi.Errorf(fsapi.IO, "the mount at %s has lost its process and cannot be repaired: the driver's log says why",
 		dir))
+}
+
+// sync calls Mounter.Sync if something is mounted at path.
+func (m *fuseStager) sync(ctx context.Context, path string) error {
+	if m == nil {
+		return nil
+	}
+	mounted, err := mountedAt(path)
+	if err != nil || mounted == nil {
+		return err
+	}
+	return m.mounter.Sync(ctx, mounted.At)
 }
 
 // isDeadMount reports whether path is a FUSE mount whose process has exited.

@@ -206,17 +206,19 @@ func (n *node) checkSinglePod(from, target string) error {
 	return nil
 }
 
-// NodeUnpublishVolume implements spec.NodeServer.
+// NodeUnpublishVolume implements spec.NodeServer. It fails if the pod's writes were lost or are still unsent. It
+// unmounts even then, so that kubelet's next call succeeds and the pod can end.
 func (n *node) NodeUnpublishVolume(ctx context.Context, r *spec.NodeUnpublishVolumeRequest) (*spec.NodeUnpublishVolumeResponse, error) {
 	if err := require("volume_id", r.GetVolumeId(), "target_path", r.GetTargetPath()); err != nil {
 		return nil, err
 	}
-	return runExclusive(ctx, n.runner, "volume "+r.GetVolumeId(), func(context.Context) (*spec.NodeUnpublishVolumeResponse, error) {
+	return runExclusive(ctx, n.runner, "volume "+r.GetVolumeId(), func(ctx context.Context) (*spec.NodeUnpublishVolumeResponse, error) {
+		unsaved := n.fuse.sync(ctx, r.GetTargetPath())
 		err := unmount(r.GetTargetPath())
 		if err == nil {
 			err = removeTarget(r.GetTargetPath())
 		}
-		return &spec.NodeUnpublishVolumeResponse{}, err
+		return &spec.NodeUnpublishVolumeResponse{}, errors.Join(unsaved, err)
 	})
 }
 

@@ -297,18 +297,23 @@ func (d *Driver) findWithRetry(ctx context.Context, name string) (location, erro
 	}
 }
 
-// Unmount implements volume.Driver. It drops a reference, and unmounts the volume if that was the last.
+// Unmount implements volume.Driver. It syncs the volume, drops a reference, and unmounts the volume if that was the
+// last. If the sync fails, Unmount does the rest before it fails, since Docker does not call it again.
 func (d *Driver) Unmount(q *volume.UnmountRequest) error {
 	ctx, cancel := callContext()
 	defer cancel()
+	unsaved := d.remote.Sync(ctx, filepath.Join(d.o.Mounts, q.Name))
+	if unsaved != nil {
+		d.o.Log.Error("not everything that a container wrote is saved", "volume", q.Name, "err", unsaved)
+	}
 	defer d.locks.Lock(q.Name)()
 	if err := d.unref(ctx, q.Name, q.ID); err != nil {
-		return err
+		return errors.Join(unsaved, err)
 	}
 	if _, err := d.renewLease(ctx); err != nil {
 		d.o.Log.Warn("cannot tell the server yet that a volume is no longer in use", "volume", q.Name, "err", err)
 	}
-	return nil
+	return unsaved
 }
 
 // unref drops a reference, and unmounts the volume if that was the last. The caller holds the volume's lock.

@@ -125,7 +125,7 @@ func TestRemote(t *testing.T) {
 	r.listen = l.Addr().String()
 	l.Close()
 	r.serve()
-	r.via = []string{"--server", "http://" + r.listen, "--token-file", filepath.Join(r.data(), "token"), "--via", "fuse"}
+	r.via = []string{"--server", "http://" + r.listen, "--token-file", filepath.Join(r.data(), "token"), "--via", "fuse", "--data", filepath.Join(r.dir, "client")}
 	r.plug()
 	r.must("Create", object{"Name": "data"})
 	at := r.must("Mount", object{"Name": "data", "ID": "one"})["Mountpoint"].(string)
