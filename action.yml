@@ -20,7 +20,7 @@ inputs:
   volume:
     description: "Volume to mount; it is made if it is missing. Default: main."
   read-only:
-    description: "true: follow what another job writes, and change nothing. Any number of jobs may do that at a time; only one may write."
+    description: "true: follow what another job writes, and change nothing. Any number of jobs may do that at a time; jobs that write wait for each other."
     default: "false"
   options:
     description: Mount options as of mount(8), such as noexec,noatime.

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
@@ -70,13 +71,15 @@ func (f configFlags) loadToServe(g *globals) (config.Config, error) {
 
 type serveCmd struct {
 	configFlags
-	Mount      string   `help:"Directory to mount the default volume at." type:"path" placeholder:"DIR"`
-	Volume     string   `help:"Volume to mount (default: the default one)."`
-	Drive      []string `help:"Directory to use as a drive, with the defaults of a [[drive]] in the configuration. Its last part is created if missing. May be given several times." placeholder:"[NAME=]PATH"`
-	Listen     string   `help:"Address of the console and the REST API ('off': only the socket in the data directory)." placeholder:"HOST:PORT"`
-	ReadOnly   bool     `help:"Only follow what another server writes to the bucket."`
-	AllowOther *bool    `help:"Let other users access the mount (default: yes, if the system allows it)." negatable:""`
-	Options    string   `help:"Mount options, as for mount(8): ro, suid, dev, noexec, noatime." short:"o" placeholder:"LIST"`
+	Mount         string        `help:"Directory to mount the default volume at." type:"path" placeholder:"DIR"`
+	Volume        string        `help:"Volume to mount (default: the default one)."`
+	Drive         []string      `help:"Directory to use as a drive, with the defaults of a [[drive]] in the configuration. Its last part is created if missing. May be given several times." placeholder:"[NAME=]PATH"`
+	Listen        string        `help:"Address of the console and the REST API ('off': only the socket in the data directory)." placeholder:"HOST:PORT"`
+	ReadOnly      bool          `help:"Only follow what another server writes to the bucket."`
+	WaitForWriter bool          `help:"With --bucket: wait until other servers that have this flag have stopped, instead of taking the bucket over." env:"STRAKE_WAIT_FOR_WRITER"`
+	WriterTimeout time.Duration `help:"With --wait-for-writer: how long a server may be silent before the next one takes over. Give all the same value." default:"1m" env:"STRAKE_WRITER_TIMEOUT"`
+	AllowOther    *bool         `help:"Let other users access the mount (default: yes, if the system allows it)." negatable:""`
+	Options       string        `help:"Mount options, as for mount(8): ro, suid, dev, noexec, noatime." short:"o" placeholder:"LIST"`
 }
 
 // drives appends the drives of --drive to the configuration.

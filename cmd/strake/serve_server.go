@@ -5,9 +5,11 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"log/slog"
 	"os"
 	"runtime"
 	"syscall"
+	"time"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/config"
@@ -47,6 +49,15 @@ func (c *serveCmd) Run(g *globals) error {
 	}
 	if err := cfg.Validate(); err != nil {
 		return err
+	}
+	if c.WaitForWriter && cfg.Engine.Bucket() && !cfg.Engine.ReadOnly && !cfg.Engine.Lease { // a lease refuses a second writer
+		node := datadir.New(cfg, slog.New(slog.DiscardHandler))
+		waiting := func() { fmt.Fprintln(os.Stderr, "waiting for another server to stop writing to", cfg.Engine.URL) }
+		unlock, err := node.LockWriter(g.ctx, max(c.WriterTimeout, time.Second), waiting)
+		if err != nil {
+			return err
+		}
+		defer unlock()
 	}
 	return runServer(g, cfg)
 }

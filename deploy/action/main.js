@@ -35,7 +35,8 @@ run(async () => {
   try {
     await server.start(
       ['--bucket', asked.bucket, '--password-file', file, ...(asked.readOnly ? ['--read-only'] : [])],
-      env,
+      { STRAKE_WAIT_FOR_WRITER: 'true', ...env }, // not a flag, which older releases would refuse
+      () => say(`another job is writing to ${asked.bucket}: waiting until it ends …`),
     )
   } finally {
     fs.rmSync(file)

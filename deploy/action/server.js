@@ -21,8 +21,8 @@ class Server {
   }
 
   // start returns when the server is ready. The shell outlives this process, and
-  // notes how the server ends.
-  async start(args, environment) {
+  // notes how the server ends. It calls waiting once if another writer has the bucket.
+  async start(args, environment, waiting) {
     const out = fs.openSync(this.log, 'a', 0o600)
     const env = Object.fromEntries(Object.entries(environment).filter(([name]) => !name.startsWith('INPUT_'))) // one is the password
     const script =
@@ -45,8 +45,13 @@ class Server {
       ],
       { detached: true, env, stdio: ['ignore', out, out] },
     ).unref()
+    let waits = false
     while (!/^ready /m.test(this.read(this.log))) {
       if (this.ended()) throw new Failure(`the server did not start: ${this.complaint()}`)
+      if (!waits && /^waiting for another server/m.test(this.read(this.log))) {
+        waits = true
+        waiting()
+      }
       await sleep(100)
     }
   }

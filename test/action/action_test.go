@@ -87,12 +87,43 @@ func TestVolume(t *testing.T) {
 	}
 }
 
-// TestTwoWriters: the later job takes the bucket over, and the earlier one is told.
+// shortTerm makes a job notice quickly that another one has died.
+const shortTerm = "STRAKE_WRITER_TIMEOUT=1s"
+
+// TestSecondWriterWaits: the later job starts when the earlier one has saved everything.
+func TestSecondWriterWaits(t *testing.T) {
+	bucket := "file://" + t.TempDir()
+	first, second := newJob(t, bucket), newJob(t, bucket)
+	a := first.begin()
+	second.env = []string{"STRAKE_WRITER_TIMEOUT=24s"} // it looks every two seconds
+	started := make(chan bool, 1)
+	go func() { started <- second.step("main.js") }()
+	harness.Until(t, "the second job waits", func() bool {
+		logs, _ := filepath.Glob(filepath.Join(second.dir, "temp", "*", "log"))
+		said, _ := os.ReadFile(strings.Join(logs, ""))
+		return len(started) > 0 || strings.Contains(string(said), "waiting for another server")
+	})
+	t.Cleanup(func() { second.step("post.js") })
+	write(t, "late", a, "a")
+	if !first.end() {
+		t.Errorf("the first job did not save:\n%s", &first.log)
+	}
+	if !<-started {
+		t.Fatalf("the second job did not start:\n%s", &second.log)
+	}
+	holds(t, "late", second.values("output")["path"], "a")
+	if !second.end() {
+		t.Errorf("the second job did not save:\n%s", &second.log)
+	}
+}
+
+// TestTwoWriters: a later job that does not wait takes the bucket over, and the earlier one is told.
 func TestTwoWriters(t *testing.T) {
 	bucket := "file://" + t.TempDir()
 	first, second := newJob(t, bucket), newJob(t, bucket)
 	a := first.begin()
 	write(t, "first", a, "a")
+	second.env = []string{"STRAKE_WAIT_FOR_WRITER=false"}
 	b := second.begin()
 	write(t, "second", b, "b")
 	// The first server refuses this at once if its own upload has already met the second.
@@ -145,6 +176,7 @@ func TestKilledServer(t *testing.T) {
 		t.Errorf("the job was told:\n%s", &j.log)
 	}
 	j = newJob(t, bucket)
+	j.env = []string{shortTerm}
 	holds(t, "kept", j.begin(), "synced")
 	j.end()
 }
