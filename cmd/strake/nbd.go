@@ -4,17 +4,21 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/apiv1"
+	"github.com/strakefs/strake/internal/core/shell"
 )
 
 type nbdCmd struct {
-	Create nbdCreateCmd `cmd:"" help:"Create a disk. It takes space as it is written."`
-	List   nbdListCmd   `cmd:"" help:"List disks."`
-	Resize nbdResizeCmd `cmd:"" help:"Change the size of a disk. Clients see it when they attach it again."`
-	Remove nbdRemoveCmd `cmd:"" help:"Remove a disk (to the trash)."`
+	Create  nbdCreateCmd  `cmd:"" help:"Create a disk. It takes space as it is written."`
+	List    nbdListCmd    `cmd:"" help:"List disks."`
+	Resize  nbdResizeCmd  `cmd:"" help:"Change the size of a disk. Clients see it when they attach it again."`
+	Set     nbdSetCmd     `cmd:"" help:"Make a disk exclusive or shared."`
+	Release nbdReleaseCmd `cmd:"" help:"Forget the clients that a disk had when its server stopped. Use it only if they will not reconnect."`
+	Remove  nbdRemoveCmd  `cmd:"" help:"Remove a disk (to the trash)."`
 }
 
 // deviceArgs are the argument and flag that name a virtual disk.
@@ -25,15 +29,47 @@ type deviceArgs struct {
 
 type nbdCreateCmd struct {
 	deviceArgs
-	Size sizeFlag `arg:"" help:"Its size, such as 10GiB."`
+	Size      sizeFlag `arg:"" help:"Its size, such as 10GiB."`
+	Exclusive bool     `help:"Admit one client at a time, as a file system such as ext4 needs."`
 }
 
 func (c *nbdCreateCmd) Run(g *globals) error {
-	d, err := client.Invoke(g.ctx, g.client(), apiv1.CreateDevice, api.DeviceChange{Volume: c.Volume, Name: c.Name, Size: int64(c.Size)})
+	d, err := client.Invoke(g.ctx, g.client(), apiv1.CreateDevice, api.DeviceChange{Volume: c.Volume, Name: c.Name, Size: int64(c.Size), Exclusive: c.Exclusive})
 	if err != nil {
 		return err
 	}
+	if !d.Exclusive {
+		printWarning("two machines can attach this disk at once, which corrupts a file system such as ext4: " +
+			shell.Inline("strake nbd set %s --exclusive --volume %s", d.Name, d.Volume) + " prevents that")
+	}
 	return g.out.done(d, "made disk %s of %s", d.Export, size(d.Size))
+}
+
+type nbdSetCmd struct {
+	deviceArgs
+	Exclusive bool `help:"Admit one client at a time, from the next attachment on." xor:"sharing" required:""`
+	Shared    bool `help:"Admit several clients, as live migration needs." xor:"sharing" required:""`
+}
+
+func (c *nbdSetCmd) Run(g *globals) error {
+	d, err := client.Invoke(g.ctx, g.client(), apiv1.SetDevice, api.DeviceChange{Volume: c.Volume, Name: c.Name, Exclusive: c.Exclusive})
+	if err != nil {
+		return err
+	}
+	if d.Exclusive {
+		return g.out.done(d, "disk %s admits one client at a time", d.Export)
+	}
+	return g.out.done(d, "disk %s admits several clients", d.Export)
+}
+
+type nbdReleaseCmd struct{ deviceArgs }
+
+func (c *nbdReleaseCmd) Run(g *globals) error {
+	d, err := client.Invoke(g.ctx, g.client(), apiv1.ReleaseDevice, api.DeviceChange{Volume: c.Volume, Name: c.Name})
+	if err != nil {
+		return err
+	}
+	return g.out.done(d, "disk %s no longer waits for disconnected clients", d.Export)
 }
 
 type nbdListCmd struct {
@@ -43,10 +79,17 @@ type nbdListCmd struct {
 func (c *nbdListCmd) Run(g *globals) error {
 	return report(g, apiv1.ListDevices, api.Named{Name: c.Volume}, func(w io.Writer, l api.Devices) {
 		var t [][]any
+		var exclusive []string
 		for _, d := range l.Devices {
 			t = append(t, []any{d.Export, size(d.Size), size(d.UsedBytes), cmp.Or(d.OpenMode, "-")})
+			if d.Exclusive {
+				exclusive = append(exclusive, d.Export)
+			}
 		}
 		rows(w, []any{"DISK", "SIZE", "USED", "IN USE"}, t)
+		if exclusive != nil {
+			fmt.Fprintf(w, "one client at a time: %s\n", strings.Join(exclusive, ", "))
+		}
 		if l.Socket != "" && len(l.Devices) > 0 {
 			fmt.Fprintf(w, "attach one with: nbd-client -unix %s -N %s /dev/nbd0\n", l.Socket, l.Devices[0].Export)
 		}

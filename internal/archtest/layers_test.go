@@ -140,7 +140,8 @@ var layers = []layer{
 	{pkg: "vfs/model", imports: "vfs", support: true},
 	{pkg: "vfs/vfstest", imports: "vfs vfs/model", support: true},
 	{pkg: "vfs/objectmeta", imports: "vfs transport/wire/checksum"},
-	{pkg: "vfs/local", imports: "vfs vfs/objectmeta backend/meta backend/blob backend/kv"}, // of kv only what words says
+	{pkg: "vfs/disk", imports: "vfs"},
+	{pkg: "vfs/local", imports: "vfs vfs/disk vfs/objectmeta backend/meta backend/blob backend/kv"}, // of kv only what words says
 
 	// Who a caller is, and what it may do.
 	{pkg: "auth/oidc", imports: "core/ratelimit"},
@@ -170,6 +171,7 @@ var layers = []layer{
 	{pkg: "door/s3/md5lanes"},
 	{pkg: "door/s3/ssec", std: true},
 	{pkg: "door/thumbnail", imports: "vfs core/osfs core/sandbox"},
+	{pkg: "door/nbd", imports: "door/roam transport/window transport/stream transport/wire/nbd vfs vfs/disk"},
 	{pkg: "door/*", imports: "door/httpdoor door/export door/roam transport/window transport/stream vfs transport/wire/* transport/oncrpc auth/iam auth/access auth/audit door/thumbnail"},
 	{pkg: "door/fuse/plain", imports: "vfs"},
 	{pkg: "door/fuse/mounts", imports: "vfs door/fuse door/localmount core/config"},

@@ -145,10 +145,11 @@ func (d *blocks) flush(c peer) error {
 	return nil
 }
 
-// check reads the disk after a start: what it has now is durable.
+// check reads the disk after a start: what it has now is durable. If it lacks a write, a flush must say so.
 func (d *blocks) check(t *testing.T, c peer) {
 	t.Helper()
 	defer c.Close()
+	lost := false
 	for n := range d.values {
 		b := make([]byte, blockSize)
 		if err := c.do(nbd.Request{Command: nbd.CmdRead, Offset: uint64(n) * blockSize, Length: blockSize}, b); err != nil {
@@ -158,7 +159,15 @@ func (d *blocks) check(t *testing.T, c peer) {
 		if !slices.Contains(d.values[n], v) || !slices.Equal(b, fill(v)) {
 			t.Fatalf("block %d has %d, want one of %d", n, v, d.values[n])
 		}
+		lost = lost || !slices.Contains(d.values[n][max(d.answered[n]-1, 0):], v)
 		d.values[n], d.answered[n] = []uint64{v}, 1
+	}
+	flush := nbd.Request{Command: nbd.CmdFlush}
+	if c.do(flush, nil) == nil && lost {
+		t.Fatal("a flush succeeded although an acknowledged write is lost")
+	}
+	if err := c.do(flush, nil); err != nil {
+		t.Fatalf("the second flush: %v", err)
 	}
 }
 

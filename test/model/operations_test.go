@@ -53,6 +53,10 @@ var operations = []operation{
 	{name: "clone-dir", feature: "clones", weight: 3, via: anyDoor, draw: drawDirs, run: cloneDir, anyVolume: true},
 	{name: "splice", feature: "clones", weight: 3, door: can[nfs4Door], via: anyDoor, draw: drawSplice, run: splice},
 	{name: "disk", feature: "disks", weight: 4, run: createDisk},
+	{name: "disk-restart", feature: "disks", run: restartUnderDisk},
+	{name: "disk-attached", feature: "disks", run: changeAttachedDisk},
+	{name: "disk-writers", feature: "disks", run: attachTwoWriters},
+	{name: "move-locked", door: can[opener], run: moveLocked},
 
 	{name: "chmod", feature: "attributes", weight: 5, door: can[chmodder], via: can[attributeReader], draw: drawChmod, run: chmod, anyVolume: true},
 	{name: "setxattr", feature: "attributes", weight: 6, door: can[xattrSetter], via: can[xattrSetter], draw: drawSetXattr, run: setXattr, anyVolume: true},

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"syscall"
 
 	"github.com/strakefs/strake/internal/transport/wire/nbd"
 )
@@ -34,7 +35,7 @@ func (d Disk) request(r nbd.Request, payload []byte) error {
 		return err
 	}
 	if _, errno, err := nbd.ParseSimple(reply[:]); errno != 0 || err != nil {
-		return errors.Join(fmt.Errorf("NBD command %d: error %d", r.Command, errno), err)
+		return errors.Join(fmt.Errorf("NBD command %d: %w", r.Command, syscall.Errno(errno)), err)
 	}
 	return nil
 }
@@ -57,6 +58,9 @@ func (d Disk) Pwrite(off int, data []byte, sync bool) error {
 	}
 	return d.request(r, data)
 }
+
+// Flush makes the device durable.
+func (d Disk) Flush() error { return d.request(nbd.Request{Command: nbd.CmdFlush}, nil) }
 
 // Close returns when the server has let go of the device.
 func (d Disk) Close() error {

@@ -4,17 +4,24 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"sync/atomic"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/roam"
 	"github.com/strakefs/strake/internal/transport/wire/nbd"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/disk"
 )
 
 // lockTimeout is how long a client waits for a device that another client has locked.
 const lockTimeout = 2 * time.Second
+
+// registerInterval is the pause between its attempts to register within that time.
+const registerInterval = 100 * time.Millisecond
 
 // openDevice is a device file that one connection has opened.
 type openDevice struct {
@@ -28,6 +35,31 @@ type openDevice struct {
 	// shared has the effect of durable, and is set once the device is also attached through another node. A
 	// flush on that node could not detect that this node had lost buffered writes.
 	shared atomic.Bool
+
+	exclusive bool // no other connection is admitted
+	oneClient bool // the disk is marked exclusive, so no other writing client is admitted
+
+	attachment *attachment // nil if the device is only queried
+	ordered    *roam.Conn  // nil unless registerWriter was called
+}
+
+// key identifies the device at all nodes. The birth time distinguishes devices in different volumes, whose names and IDs
+// can differ between nodes.
+func (dev *openDevice) key() string {
+	return fmt.Sprint("nbd ", dev.attr.Ino, " ", dev.attr.Btime.UnixNano())
+}
+
+func (dev *openDevice) readOnly() bool { return dev.export.Flags&nbd.ReadOnly != 0 }
+
+// close releases the device: see attachment.close.
+func (dev *openDevice) close(mayReturn bool) error {
+	if dev.attachment == nil {
+		return dev.file.Close()
+	}
+	if dev.ordered != nil {
+		defer dev.ordered.Leave()
+	}
+	return dev.attachment.close(mayReturn)
 }
 
 // openUnlocked opens an export without locking it, for the options that only query it.
@@ -49,42 +81,87 @@ func (c *conn) attach(export string) (*openDevice, error) {
 	if err != nil {
 		return nil, err
 	}
-	if c.d.o.Writers != nil && dev.export.Flags&nbd.ReadOnly == 0 {
-		err = c.registerWriter(dev, t) // before locking: this releases the lock of a connection that the client has abandoned
+	c.d.attachments.awaitLeaving(c.ctx, dev.key())
+	id := disk.ID(rand.Uint64() | 1)
+	dev.attachment = &attachment{
+		ctx: c.ctx, fs: dev.fs, file: dev.file, key: dev.key(), table: &c.d.attachments, id: id, left: make(chan struct{}),
+		record: disk.Attachment{
+			ID: id, Client: c.client(), ReadOnly: dev.readOnly(), Shared: t.shared,
+			Exclusive: (dev.exclusive || dev.oneClient) && !dev.readOnly(),
+		},
 	}
-	if err == nil {
-		err = c.lockDevice(dev, t)
-	}
-	if err != nil {
-		return nil, errors.Join(err, dev.file.Close())
+	c.d.attachments.add(dev.attachment)
+	if err := c.claim(dev, t.name); err != nil {
+		return nil, errors.Join(err, dev.close(false))
 	}
 	c.setDeviceName(strings.TrimPrefix(t.volume+"/"+t.name, "/"))
 	dev.status = c.hasContext && c.contextOf == export
 	return dev, nil
 }
 
-// lockDevice takes an flock on the device file, which other doors also see. It waits for up to lockTimeout,
-// because a client may reconnect before its old connection has been closed.
-func (c *conn) lockDevice(dev *openDevice, t target) error {
-	f := dev.file
-	typ := vfs.LockRead
-	if t.exclusive && dev.export.Flags&nbd.ReadOnly == 0 {
-		typ = vfs.LockWrite
+// claim makes the connection a user of the device. It waits for another one for up to lockTimeout, because a client may
+// reconnect before its old connection has been closed.
+func (c *conn) claim(dev *openDevice, name string) error {
+	if c.d.o.Writers != nil && !dev.readOnly() {
+		// Before locking: this releases the lock of a connection that the client has abandoned.
+		if err := c.registerWriter(dev); err != nil {
+			return err
+		}
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, lockTimeout)
 	defer cancel()
-	err := f.SetLock(ctx, wholeFile(c.ID, typ), true)
-	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return fsapi.Errorf(fsapi.Busy, "device %s is in use by another client", t.name)
+	for {
+		if err := dev.lock(ctx, name); err != nil {
+			return err
+		}
+		refusal := dev.attachment.register(dev.durable)
+		if refusal == nil {
+			return dev.checkCurrent(c.ctx, name)
+		}
+		if !errors.Is(refusal, fsapi.Busy) {
+			return refusal
+		}
+		// The lock must not keep out the client for which the disk is reserved.
+		if err := dev.file.SetLock(c.ctx, wholeFile(dev.attachment.id, vfs.LockNone), false); err != nil {
+			return err
+		}
+		if clock.Sleep(ctx, clock.Real, registerInterval) != nil {
+			return refusal
+		}
 	}
+}
+
+// lock takes an flock on the device file, which other doors also see. It waits until the deadline of ctx.
+func (dev *openDevice) lock(ctx context.Context, name string) error {
+	typ := vfs.LockRead
+	if dev.exclusive && !dev.readOnly() {
+		typ = vfs.LockWrite
+	}
+	err := dev.file.SetLock(ctx, wholeFile(dev.attachment.id, typ), true)
+	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return fsapi.Errorf(fsapi.Busy, "device %s is in use by another client", name)
+	}
+	return err
+}
+
+// checkCurrent detects what has happened to the device between its lookup and its registration.
+func (dev *openDevice) checkCurrent(ctx context.Context, name string) error {
+	if dev.attr.Ino >= fsapi.FirstSnapshotIno {
+		return nil
+	}
+	a, err := dev.file.Attr(ctx)
 	if err != nil {
 		return err
 	}
-	a, err := f.Attr(c.ctx)
-	if err == nil && a.Nlink == 0 {
-		err = fsapi.Errorf(fsapi.NotExist, "device %s was just removed", t.name)
+	_, named, err := find(ctx, dev.fs, name)
+	if err != nil {
+		return err
 	}
-	return err
+	if a.Nlink == 0 || named.Ino != a.Ino {
+		return fsapi.Errorf(fsapi.NotExist, "device %s was just removed or replaced", name)
+	}
+	dev.export.Size = uint64(a.Size)
+	return nil
 }
 
 // open opens a device, or a snapshot of one. It falls back to read-only if the file cannot be written.
@@ -102,9 +179,16 @@ func (c *conn) open(ctx context.Context, t target) (*openDevice, error) {
 	if err != nil {
 		return nil, err
 	}
+	marked, err := isExclusive(ctx, fs, a.Ino)
+	if err != nil {
+		return nil, err
+	}
+	if marked && !t.shared && !t.readOnly {
+		t.exclusive = true
+	}
 	dev := &openDevice{
-		fs: fs, attr: a, durable: t.durable,
-		description: fmt.Sprintf("%s/%s of volume %s", Dir, t.name, volume),
+		fs: fs, attr: a, durable: t.durable, exclusive: t.exclusive, oneClient: marked,
+		description: fmt.Sprintf("%s/%s of volume %s", disk.Dir, t.name, volume),
 		export:      nbd.Export{Size: uint64(a.Size), Flags: c.flags(t)},
 	}
 	if !t.readOnly && a.Mode&0o222 != 0 {

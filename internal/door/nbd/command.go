@@ -39,39 +39,44 @@ type command struct {
 var commands = map[nbd.Command]command{
 	nbd.CmdRead:        {flags: nbd.FlagDF, payload: true, run: (*request).read},
 	nbd.CmdWrite:       {writes: true, payload: true},
-	nbd.CmdFlush:       {run: statusOnly((*request).flush)},
-	nbd.CmdTrim:        {writes: true, run: statusOnly((*request).trim)},
+	nbd.CmdFlush:       {run: (*request).flush},
+	nbd.CmdTrim:        {writes: true, run: changing((*request).trim)},
 	nbd.CmdCache:       {payload: true, run: (*request).cache},
-	nbd.CmdWriteZeroes: {flags: nbd.FlagNoHole | nbd.FlagFastZero, writes: true, run: statusOnly((*request).writeZeroes)},
+	nbd.CmdWriteZeroes: {flags: nbd.FlagNoHole | nbd.FlagFastZero, writes: true, run: changing((*request).writeZeroes)},
 	nbd.CmdBlockStatus: {flags: nbd.FlagReqOne, piece: extentBytes, run: (*request).blockStatus},
 }
 
-// statusOnly adapts a command that needs no buffer and whose reply carries no data.
-func statusOnly(do func(r *request) error) func(*request, *window.Piece) {
+// changing adapts a command that changes the device, and needs no buffer.
+func changing(do func(r *request) error) func(*request, *window.Piece) {
 	return func(r *request, _ *window.Piece) {
 		err := do(r)
 		if err == nil {
-			err = r.syncIfRequired()
+			err = r.finishChange()
 		}
 		r.reply(err)
 	}
 }
 
-// syncIfRequired syncs the device if the request has FlagFUA, or changed a device that is shared between nodes.
-func (r *request) syncIfRequired() error {
-	if r.Flags&nbd.FlagFUA == 0 && (r.Command == nbd.CmdFlush || !r.s.dev.shared.Load()) {
-		return nil
+// finishChange ensures that a crash cannot lose a change unnoticed: it records that the device is unflushed, or syncs it.
+func (r *request) finishChange() error {
+	dev := r.s.dev
+	if r.Flags&nbd.FlagFUA != 0 || dev.shared.Load() {
+		return dev.attachment.syncChange()
 	}
-	return r.flush()
+	if dev.attachment.noteWrite() != nil { // the volume is full, or its leader is of an earlier release
+		return dev.attachment.syncChange()
+	}
+	if dev.shared.Load() { // a connection has just arrived at another node, and waits until the mark is cleared
+		return dev.attachment.syncChange()
+	}
+	return nil
 }
 
 // flush makes all acknowledged writes durable. It first waits for the writes that arrived just before it. The
 // protocol does not require that, but they would otherwise need a separate commit.
-func (r *request) flush() error {
-	if r.after != nil {
-		r.after.Wait()
-	}
-	return r.s.dev.file.Sync(r.s.c.ctx, true)
+func (r *request) flush(*window.Piece) {
+	r.after.Wait()
+	r.reply(r.s.dev.attachment.flush(r.failure))
 }
 
 // write reads the payload of a CmdWrite in pieces, and has a worker write each while the next arrives. r.parts
@@ -119,7 +124,7 @@ func (r *request) pieceDone(err error) {
 	err = r.err
 	r.mu.Unlock()
 	if err == nil {
-		err = r.syncIfRequired()
+		err = r.finishChange()
 	}
 	r.reply(err)
 	r.s.window.Leave()

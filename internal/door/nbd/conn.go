@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/transport/stream"
+	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/disk"
 )
 
 // conn is a client connection. It runs the handshake, and then a session for the transmission phase.
@@ -39,10 +41,26 @@ func (c *conn) Serve() error {
 	if err != nil || dev == nil {
 		return err
 	}
-	defer func() { _ = dev.file.Close() }()
 	c.SetReadTimeout(0)
 	_ = c.SetWriteDeadline(time.Time{})
 	c.d.o.Log.Info("nbd: device attached", "device", c.deviceName(), "client", c.Name())
 	defer c.d.o.Log.Info("nbd: device detached", "device", c.deviceName(), "client", c.Name())
-	return newSession(c, dev).serve()
+	err = newSession(c, dev).serve()
+	clientLeft := err == nil
+	if clientLeft {
+		dev.attachment.acknowledgeLosses()
+	}
+	if err := dev.close(c.d.stopping.Load() && !clientLeft); err != nil {
+		c.d.o.Log.Warn("nbd: if this client reconnects, its next flush fails", "device", c.deviceName(), "client", c.Name(), "err", err)
+	}
+	_ = c.net.Close() // last, so that a client that waits for it finds the device free
+	return err
+}
+
+// client identifies the other end of the connection.
+func (c *conn) client() disk.Client {
+	if c.Client.IsValid() {
+		return disk.Client{Address: vfs.AddressOf(c.Client)}
+	}
+	return disk.Process(peerPID(c.Conn.Conn))
 }

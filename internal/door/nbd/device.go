@@ -8,28 +8,29 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/disk"
 )
 
-// Dir is the directory in a volume's root that holds its devices. Each regular file in it is a device.
-const Dir = ".nbd"
-
-var cred = &fsapi.Cred{Door: fsapi.ParseDoor("nbd")}
+var cred = disk.Cred
 
 // Device is one disk of a volume.
 type Device struct {
 	Name string
 	Attr fsapi.Attr
-	Use  vfs.LockType // LockRead: attached, LockWrite: attached exclusively
+	Use  vfs.LockType // LockRead: attached, LockWrite: attached exclusively; also while its client may reconnect
+	// Exclusive admits one client at a time, whatever the export name says.
+	Exclusive bool
 }
 
 // wholeFile returns an flock of the given type.
-func wholeFile(owner uint64, t vfs.LockType) vfs.Lock {
-	return vfs.Lock{Owner: vfs.LockOwner{Door: "nbd", Owner: owner}, Flock: true, Type: t, End: 1<<63 - 1}
+func wholeFile(owner disk.ID, t vfs.LockType) vfs.Lock {
+	return vfs.Lock{Owner: vfs.LockOwner{Door: disk.Door, Owner: uint64(owner)}, Flock: true, Type: t, End: 1<<63 - 1}
 }
 
-// find returns the attributes of Dir and of the named device, or fsapi.NotExist.
+// find returns the attributes of disk.Dir and of the named device, or fsapi.NotExist.
 func find(ctx context.Context, fs vfs.FS, name string) (dir, a fsapi.Attr, err error) {
 	return findBelow(ctx, fs, fsapi.RootIno, name)
 }
@@ -52,7 +53,7 @@ func findBelow(ctx context.Context, fs vfs.FS, root fsapi.Ino, name string) (dir
 	if err := checkName(name); err != nil {
 		return dir, a, err
 	}
-	dir, err = fs.Lookup(ctx, cred, root, Dir)
+	dir, err = fs.Lookup(ctx, cred, root, disk.Dir)
 	if err == nil && dir.Type == fsapi.TypeDirectory {
 		a, err = fs.Lookup(ctx, cred, dir.Ino, name)
 	}
@@ -62,9 +63,9 @@ func findBelow(ctx context.Context, fs vfs.FS, root fsapi.Ino, name string) (dir
 	return dir, a, err
 }
 
-// List returns the devices of a volume, sorted by name. It does not set Use.
+// List returns the devices of a volume, sorted by name. It does not set Use and Exclusive.
 func List(ctx context.Context, fs vfs.FS) ([]Device, error) {
-	dir, err := fs.Lookup(ctx, cred, fsapi.RootIno, Dir)
+	dir, err := fs.Lookup(ctx, cred, fsapi.RootIno, disk.Dir)
 	if errors.Is(err, fsapi.NotExist) || err == nil && dir.Type != fsapi.TypeDirectory {
 		return nil, nil
 	}
@@ -99,7 +100,62 @@ func Describe(ctx context.Context, fs vfs.FS, name string) (Device, error) {
 	}
 	defer func() { _ = f.Close() }()
 	held, err := f.GetLock(ctx, wholeFile(0, vfs.LockWrite))
-	return Device{Name: name, Attr: a, Use: held.Type}, err
+	if err != nil {
+		return Device{}, err
+	}
+	d := Device{Name: name, Attr: a, Use: held.Type}
+	switch reserved, err := disk.Reservation(ctx, fs, a.Ino); {
+	case err != nil:
+		return Device{}, err
+	case reserved == nil || d.Use != vfs.LockNone:
+	case reserved.Exclusive:
+		d.Use = vfs.LockWrite
+	default:
+		d.Use = vfs.LockRead
+	}
+	d.Exclusive, err = isExclusive(ctx, fs, a.Ino)
+	return d, err
+}
+
+func isExclusive(ctx context.Context, fs vfs.FS, ino fsapi.Ino) (bool, error) {
+	_, err := fs.Getxattr(ctx, cred, ino, disk.ExclusiveXattr)
+	if errors.Is(err, fsapi.NoAttr) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// SetExclusive sets Device.Exclusive. Clients that are attached stay so.
+func SetExclusive(ctx context.Context, fs vfs.FS, name string, exclusive bool) error {
+	dir, a, err := find(ctx, fs, name)
+	if err != nil {
+		return err
+	}
+	if exclusive {
+		err = fs.Setxattr(ctx, cred, a.Ino, disk.ExclusiveXattr, []byte("1"), 0)
+	} else {
+		err = fs.Removexattr(ctx, cred, a.Ino, disk.ExclusiveXattr)
+	}
+	if err != nil && !errors.Is(err, fsapi.NoAttr) {
+		return err
+	}
+	return vfs.SyncDir(ctx, fs, cred, dir.Ino)
+}
+
+// Release forgets the clients of a device that are not connected: it is no longer kept for them, and their lost writes fail
+// no flush.
+func Release(ctx context.Context, fs vfs.FS, name string) error {
+	_, a, err := find(ctx, fs, name)
+	if err != nil {
+		return err
+	}
+	switch _, err := disk.States(ctx, fs, a.Ino); {
+	case errors.Is(err, fsapi.NoAttr): // the volume knows no clients
+		return nil
+	case err != nil:
+		return err
+	}
+	return disk.Apply(ctx, fs, a.Ino, disk.Update{Op: disk.OpRelease})
 }
 
 // Create creates a sparse device of size bytes. It returns fsapi.Exist if the name is taken.
@@ -113,9 +169,9 @@ func Create(ctx context.Context, fs vfs.FS, name string, size int64) error {
 	if size <= 0 {
 		return fsapi.Errorf(fsapi.Invalid, "a device of %d bytes: give a size such as 10GiB", size)
 	}
-	dir, err := fs.Mknod(ctx, cred, fsapi.RootIno, Dir, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: 0o700})
+	dir, err := fs.Mknod(ctx, cred, fsapi.RootIno, disk.Dir, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: 0o700})
 	if errors.Is(err, fsapi.Exist) {
-		dir, err = fs.Lookup(ctx, cred, fsapi.RootIno, Dir)
+		dir, err = fs.Lookup(ctx, cred, fsapi.RootIno, disk.Dir)
 	}
 	if err != nil {
 		return err
@@ -173,12 +229,11 @@ func withExclusiveLock(ctx context.Context, fs vfs.FS, name string,
 		return err
 	}
 	defer func() { _ = f.Close() }()
-	err = f.SetLock(ctx, wholeFile(0, vfs.LockWrite), false)
-	if errors.Is(err, fsapi.WouldBlock) {
-		err = nil
-		if !okInUse(&a) {
-			err = fsapi.Errorf(fsapi.Busy, "disk %s is in use: detach it first, or repeat this with --force", name)
-		}
+	if !okInUse(&a) {
+		err = lockDetached(ctx, fs, f, 0)
+	}
+	if errors.Is(err, errInUse) {
+		return fsapi.Errorf(fsapi.Busy, "disk %s is in use: detach it first, or repeat this with --force", name)
 	}
 	if err != nil {
 		return err
@@ -197,23 +252,26 @@ func LockForRestore(ctx context.Context, fs vfs.FS, target string) (unlock func(
 		}
 	}
 	target = path.Join("/", target)
-	all := target == "/" || target == "/"+Dir
-	if !all && path.Dir(target) != "/"+Dir {
+	all := target == "/" || target == "/"+disk.Dir
+	if !all && path.Dir(target) != "/"+disk.Dir {
 		return unlock, nil
 	}
 	list, err := List(ctx, fs)
 	if err != nil {
 		return nil, err
 	}
-	owner := rand.Uint64() // differs from that of any connection or other restore
+	owner := disk.ID(rand.Uint64()) // differs from that of any connection or other restore
 	for _, d := range list {
 		if !all && d.Name != path.Base(target) {
 			continue
 		}
-		f, err := fs.Open(ctx, cred, d.Attr.Ino, vfs.OpenRead|vfs.OpenNoAtime)
+		f, err := fs.Open(ctx, fsapi.Root, d.Attr.Ino, vfs.OpenRead|vfs.OpenNoAtime) // with cred, the lock would count as a client
 		if err == nil {
 			files = append(files, f)
-			err = lockDetached(ctx, f, owner, d.Name)
+			err = lockDetached(ctx, fs, f, owner)
+		}
+		if errors.Is(err, errInUse) {
+			err = fsapi.Errorf(fsapi.Busy, "disk %s is in use, and a restore would corrupt it: detach it first, or restore a copy with --to", d.Name)
 		}
 		if err != nil {
 			unlock()
@@ -223,14 +281,26 @@ func LockForRestore(ctx context.Context, fs vfs.FS, target string) (unlock func(
 	return unlock, nil
 }
 
-// lockDetached locks a device exclusively. It waits for up to lockTimeout, because a client's disconnect returns
-// before the server has released its lock.
-func lockDetached(ctx context.Context, f vfs.File, owner uint64, name string) error {
-	ctx, cancel := context.WithTimeout(ctx, lockTimeout)
+var errInUse = errors.New("the disk is in use")
+
+// lockDetached locks a device exclusively, or returns errInUse if it is attached or its client may reconnect. It waits
+// for up to lockTimeout, because a client's disconnect returns before the server has seen it.
+func lockDetached(ctx context.Context, fs vfs.FS, f vfs.File, owner disk.ID) error {
+	wait, cancel := context.WithTimeout(ctx, lockTimeout)
 	defer cancel()
-	err := f.SetLock(ctx, wholeFile(owner, vfs.LockWrite), true)
-	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return fsapi.Errorf(fsapi.Busy, "disk %s is in use, and a restore would corrupt it: detach it first, or restore a copy with --to", name)
+	err := f.SetLock(wait, wholeFile(owner, vfs.LockWrite), true)
+	if err != nil && errors.Is(wait.Err(), context.DeadlineExceeded) {
+		return errInUse
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	for {
+		if reserved, err := disk.Reservation(ctx, fs, f.Ino()); err != nil || reserved == nil {
+			return err
+		}
+		if clock.Sleep(wait, clock.Real, registerInterval) != nil {
+			return errInUse
+		}
+	}
 }

@@ -13,8 +13,13 @@
 // In a cluster those connections may reach different nodes. A node that crashes loses its buffered writes, and
 // a flush on another node cannot detect that. Such connections therefore sync every write.
 //
-// The protocol cannot tell a client that writes from before a reconnect were lost. Clients that reconnect
-// automatically should use the export name NAME:durable, which also syncs every write.
+// A client that reconnects after a crash does not repeat acknowledged writes, so its next flush must fail if they may
+// be lost (D6). Before a connection acknowledges an unsynced write, it durably marks its disk.Attachment as unflushed. A
+// flush, a pause or a disconnect syncs the device and clears the mark. A mark without a connection is a loss: it fails the
+// first flush of each new connection of that client, until one of them shows that the client has the error.
+//
+// The protocol does not distinguish a reconnect from a new attachment, so clients are told apart by process or address
+// (disk.Client). With the export name NAME:durable every write is synced, and a crash causes no error.
 //
 // # Memory
 //

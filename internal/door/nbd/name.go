@@ -9,8 +9,9 @@ import (
 // target is a parsed export name: [VOLUME/]NAME[:OPTION...].
 type target struct {
 	volume    string // "" is the default volume
-	name      string // of the file in Dir
+	name      string // of the file in disk.Dir
 	exclusive bool
+	shared    bool // the name has the option, which is more than not being exclusive
 	readOnly  bool
 	durable   bool // sync every write before replying
 }
@@ -38,9 +39,9 @@ func parseTarget(export string, exclusive bool) (target, error) {
 func (t *target) option(name string) bool {
 	switch name {
 	case "exclusive":
-		t.exclusive = true
+		t.exclusive, t.shared = true, false
 	case "shared":
-		t.exclusive = false
+		t.exclusive, t.shared = false, true
 	case "readonly":
 		t.readOnly, t.exclusive = true, false
 	case "durable":

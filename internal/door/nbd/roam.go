@@ -3,7 +3,6 @@ package nbd
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/roam"
@@ -13,17 +12,20 @@ import (
 // registerWriter registers a writable connection with package roam, and waits for the device's connections on
 // other nodes. This keeps a delayed write of an abandoned connection from overwriting newer data. No
 // vfs.SessionFence is needed: when the node's session ends, it loses the flock and the handle fails.
-func (c *conn) registerWriter(dev *openDevice, t target) error {
+func (c *conn) registerWriter(dev *openDevice) error {
 	var share func(context.Context) error
-	if file := dev.file; !t.exclusive {
+	if !dev.exclusive {
 		share = func(ctx context.Context) error {
 			dev.shared.Store(true) // set first, so that the Sync covers every write that saw false
-			return file.Sync(ctx, true)
+			if err := dev.attachment.syncUnasked(ctx); err != nil {
+				return err
+			}
+			dev.attachment.settle() // the new connection waits until the mark is cleared
+			return nil
 		}
 	}
-	// The birth time distinguishes devices in different volumes. Volume names and IDs can differ between nodes.
-	g := c.d.o.Writers.Join(fmt.Sprint("nbd ", dev.attr.Ino, " ", dev.attr.Btime.UnixNano()), c.Conn.Conn, share)
-	dev.file = &orderedFile{dev.file, g}
+	g := c.d.o.Writers.Join(dev.key(), c.Conn.Conn, share)
+	dev.file, dev.ordered = &orderedFile{dev.file, g}, g
 	ctx, cancel := context.WithTimeout(c.ctx, handshakeTimeout)
 	defer cancel()
 	in, err := g.Arrive(ctx, dev.fs)
@@ -55,12 +57,6 @@ func (f *orderedFile) Allocate(ctx context.Context, mode vfs.AllocMode, off, n i
 	}
 	defer f.conn.End()
 	return f.File.Allocate(ctx, mode, off, n)
-}
-
-// Close implements vfs.File.
-func (f *orderedFile) Close() error {
-	defer f.conn.Leave()
-	return f.File.Close()
 }
 
 // lostLock reports whether err means that the node has permanently lost its handle and lock on the device.

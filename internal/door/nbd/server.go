@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"log/slog"
 	"net"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/memory"
@@ -55,6 +56,9 @@ type Door struct {
 	workers *stream.WorkerPool
 	net     *stream.Server[*conn]
 	ctx     context.Context // for vfs calls
+
+	attachments attachmentTable
+	stopping    atomic.Bool
 }
 
 // New returns a Door without listeners. Call Shutdown to release it.
@@ -81,8 +85,9 @@ func (d *Door) Serve(l net.Listener, secure *tls.Config) {
 }
 
 // Shutdown stops reading requests, waits for those in flight until ctx is done, and closes all connections. It
-// leaves unflushed writes for vfs to store.
+// syncs their devices, which stay reserved for the clients.
 func (d *Door) Shutdown(ctx context.Context) error {
+	d.stopping.Store(true)
 	defer d.workers.Close()
 	return d.net.Shutdown(ctx)
 }

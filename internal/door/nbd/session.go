@@ -48,11 +48,11 @@ func (s *session) inBounds(off uint64, n uint32) bool {
 	return true
 }
 
-// serve handles requests until the client disconnects, and then waits for those in flight.
+// serve handles requests until the client disconnects, and then waits for those in flight. It returns nil after CmdDisc.
 func (s *session) serve() error {
 	err := s.readRequests()
+	s.dev.attachment.leaving.Store(true)
 	s.run.Wait()
-	_ = s.c.net.Close()
 	return err
 }
 
@@ -100,9 +100,10 @@ func (s *session) abort() { _ = s.c.Close() }
 // request is a request in flight.
 type request struct {
 	nbd.Request
-	s     *session
-	parts atomic.Int32    // for a write: the number of unfinished pieces
-	after *sync.WaitGroup // for a flush: the writes that arrived just before it
+	s       *session
+	parts   atomic.Int32    // for a write: the number of unfinished pieces
+	after   *sync.WaitGroup // for a flush: the writes that arrived just before it
+	failure *error          // for a flush: attachment.failure when it arrived
 
 	mu  sync.Mutex
 	err error // the first; guarded by mu
@@ -188,6 +189,7 @@ func (r *request) start() error {
 		return r.write()
 	case r.Command == nbd.CmdFlush:
 		r.after, r.s.flushed = r.s.writes, true
+		r.failure = r.s.dev.attachment.failure.Load()
 	}
 	var p *window.Piece
 	n := c.piece

@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/transport/wire/nbd"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/disk"
 	"github.com/strakefs/strake/internal/vfs/model"
 )
 
@@ -226,6 +227,14 @@ type gatedFile struct {
 func (g *gated) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, f vfs.OpenFlags) (vfs.File, error) {
 	file, err := g.FS.Open(ctx, c, ino, f)
 	return gatedFile{file, g}, err
+}
+
+// Getxattr makes the volume one that stores attachments.
+func (g *gated) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) ([]byte, error) {
+	if name == disk.StateXattr {
+		return []byte("[]"), nil
+	}
+	return g.FS.Getxattr(ctx, c, ino, name)
 }
 
 func (f gatedFile) Allocate(ctx context.Context, mode vfs.AllocMode, off, n int64) error {

@@ -223,6 +223,8 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 		rest.JSON(apiv1.ListDevices, read, a.Devices.listDevices),
 		rest.JSON(apiv1.CreateDevice, admin, a.Devices.createDevice).VolumeScoped().NeverForward(),
 		rest.JSON(apiv1.ResizeDevice, admin, a.Devices.resizeDevice).VolumeScoped().NeverForward(),
+		rest.JSON(apiv1.SetDevice, admin, a.Devices.setDevice).VolumeScoped().NeverForward(),
+		rest.JSON(apiv1.ReleaseDevice, admin, a.Devices.releaseDevice).VolumeScoped().NeverForward(),
 		rest.JSON(apiv1.RemoveDevice, admin, a.Devices.removeDevice).VolumeScoped().NeverForward(),
 
 		rest.JSON(apiv1.ListSnapshots, read, a.snapshots.listSnapshots).VolumeScoped(),

@@ -87,7 +87,7 @@ func (h *Devices) device(ctx context.Context, volume, name string) (api.Device, 
 	if volume == h.config.Volume.Name {
 		export = name
 	}
-	return api.Device{Volume: volume, Name: name, Export: export, Size: d.Attr.Size, UsedBytes: d.Attr.Used, OpenMode: deviceUse[d.Use]}, err
+	return api.Device{Volume: volume, Name: name, Export: export, Size: d.Attr.Size, UsedBytes: d.Attr.Used, OpenMode: deviceUse[d.Use], Exclusive: d.Exclusive}, err
 }
 
 // change applies do to a disk, syncs, and describes the result.
@@ -120,7 +120,20 @@ func (h *Devices) createDevice(ctx context.Context, req api.DeviceChange) (api.D
 	if err := wholeSectors(req.Size); err != nil {
 		return api.Device{}, err
 	}
-	return h.change(ctx, req, func(fs vfs.FS) error { return nbd.Create(ctx, fs, req.Name, req.Size) })
+	return h.change(ctx, req, func(fs vfs.FS) error {
+		if err := nbd.Create(ctx, fs, req.Name, req.Size); err != nil || !req.Exclusive {
+			return err
+		}
+		return nbd.SetExclusive(ctx, fs, req.Name, true)
+	})
+}
+
+func (h *Devices) setDevice(ctx context.Context, req api.DeviceChange) (api.Device, error) {
+	return h.change(ctx, req, func(fs vfs.FS) error { return nbd.SetExclusive(ctx, fs, req.Name, req.Exclusive) })
+}
+
+func (h *Devices) releaseDevice(ctx context.Context, req api.DeviceChange) (api.Device, error) {
+	return h.change(ctx, req, func(fs vfs.FS) error { return nbd.Release(ctx, fs, req.Name) })
 }
 
 // resizeDevice shrinks a disk only if forced, because data past the new end is lost.

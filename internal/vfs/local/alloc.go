@@ -53,7 +53,7 @@ func (f *file) tryAllocate(ctx context.Context, op allocOperation, r *extentEdit
 	fs, n := f.fs, f.n
 	n.io.Lock()
 	defer n.io.Unlock()
-	if err := cmp.Or(f.version.check(ctx, fs, &f.cred, n), fs.checkMutable(ctx, n), fs.syncOtherSessionLocked(ctx, n, f.cred.Call.Session)); err != nil {
+	if err := cmp.Or(f.version.check(ctx, fs, &f.cred, n), fs.checkContentChange(ctx, &f.cred, n, op.change), fs.syncOtherSessionLocked(ctx, n, f.cred.Call.Session)); err != nil {
 		return err
 	}
 	if op.check != nil {
@@ -79,20 +79,21 @@ type allocOperation struct {
 	apply      func(*extentEdit) error
 	check      func(*extentEdit) error // nil: nothing to check
 	needsSpace bool
+	change     diskChange
 }
 
 func allocOperationFor(mode vfs.AllocMode) (allocOperation, error) {
 	switch mode {
 	case 0, vfs.AllocKeepSize, vfs.AllocUnshare, vfs.AllocUnshare | vfs.AllocKeepSize:
-		return allocOperation{(*extentEdit).allocate, nil, true}, nil
+		return allocOperation{(*extentEdit).allocate, nil, true, diskWrite}, nil
 	case vfs.AllocPunch | vfs.AllocKeepSize:
-		return allocOperation{(*extentEdit).punchHole, nil, false}, nil
+		return allocOperation{(*extentEdit).punchHole, nil, false, diskWrite}, nil
 	case vfs.AllocZero, vfs.AllocZero | vfs.AllocKeepSize:
-		return allocOperation{(*extentEdit).zeroRange, nil, true}, nil
+		return allocOperation{(*extentEdit).zeroRange, nil, true, diskWrite}, nil
 	case vfs.AllocCollapse:
-		return allocOperation{(*extentEdit).collapseRange, (*extentEdit).checkCollapse, false}, nil
+		return allocOperation{(*extentEdit).collapseRange, (*extentEdit).checkCollapse, false, diskReplace}, nil
 	case vfs.AllocInsert:
-		return allocOperation{(*extentEdit).insertRange, (*extentEdit).checkInsert, true}, nil
+		return allocOperation{(*extentEdit).insertRange, (*extentEdit).checkInsert, true, diskReplace}, nil
 	}
 	if mode&(vfs.AllocCollapse|vfs.AllocInsert|vfs.AllocUnshare) != 0 && mode < 2*vfs.AllocUnshare {
 		return allocOperation{}, fsapi.Errorf(fsapi.Invalid, "fallocate mode %#x mixes what cannot be done together", uint32(mode))

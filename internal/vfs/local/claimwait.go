@@ -165,7 +165,7 @@ func (n *node) endUse() { n.activeUses.Add(-1) }
 func (t *claimTable) retryAfterRecall(ctx context.Context, c *fsapi.Cred, try func() error) error {
 	var tick <-chan time.Time // shared by all waits, so that a retry does not restart the interval
 	for {
-		err := try()
+		err := retryWhileAttached(ctx, try)
 		conflict, ok := errors.AsType[*claimConflict](err)
 		if !ok {
 			return err

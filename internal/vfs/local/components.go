@@ -127,6 +127,7 @@ func (fs *FS) initComponents(o Options) {
 	t.volume, t.reclaimer, t.restorer, l.trimmer = v, c, &fs.trashRestorer, t
 	t.rooms, t.due, t.open = map[meta.TrashScope]*trashRoom{}, map[meta.TrashScope]bool{}, map[fsapi.Ino]trashCharge{}
 	t.evicted = map[meta.TrashScope]evictionReport{}
+	fs.disks.volume, fs.disks.locks, fs.disks.byIno = v, &fs.locks, map[fsapi.Ino]*diskEntry{}
 	r := &fs.requests
 	r.volume, r.names, r.start = v, n, v.now()
 }

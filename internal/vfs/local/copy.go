@@ -113,7 +113,7 @@ func (f *file) cloneExtents(ctx context.Context, s *cloneSource, off, dstOff, le
 	}
 	unlock := lockCopy(s.n, f.n)
 	defer unlock()
-	if err := cmp.Or(f.version.check(fs.ctx, fs, &f.cred, f.n), fs.checkMutable(fs.ctx, f.n), fs.syncOtherSessionLocked(ctx, f.n, f.cred.Call.Session)); err != nil {
+	if err := cmp.Or(f.version.check(fs.ctx, fs, &f.cred, f.n), fs.checkContentChange(fs.ctx, &f.cred, f.n, diskWrite), fs.syncOtherSessionLocked(ctx, f.n, f.cred.Call.Session)); err != nil {
 		return 0, err
 	}
 	if err := fs.writeback.dropPrivilegesBeforeWrite(&f.cred, f.n); err != nil {

@@ -42,6 +42,10 @@
 // A mount opens a small cached file without asking the server, even under a write delegation. It sees the delegated
 // writes once they are closed or synced, and takes locks at the server.
 //
+// # Attached disks
+//
+// A file that an NBD client has attached keeps its name and content, also across a restart: see disks.go.
+//
 // # Lock order
 //
 // A lock may be taken while those listed above it are held:
@@ -58,6 +62,7 @@
 //	volume.gate
 //	admission.commitMu
 //	node.ns                 several: by inode number, or TryLock
+//	diskTable.mu
 //	LockTable.mu, closeWindow.mu
 //	node.mu                 of a file before that of its clone: see stable.go
 //	cacheShard.mu, Budget.mu, dirtySet.mu, the mutexes of the dirty queue and of the delegations

@@ -162,7 +162,11 @@ func (fs *FS) checkOpen(ctx context.Context, c *fsapi.Cred, n *node, flags vfs.O
 		return err
 	}
 	if writes {
-		if err := cmp.Or(fs.checkMutable(ctx, n), checkNotHistory(ctx, fs, c, n)); err != nil {
+		change := diskWrite
+		if flags&vfs.OpenTrunc != 0 {
+			change = diskReplace
+		}
+		if err := cmp.Or(fs.checkContentChange(ctx, c, n, change), checkNotHistory(ctx, fs, c, n)); err != nil {
 			return err
 		}
 	}
@@ -301,7 +305,7 @@ func (f *file) writePart(ctx context.Context, c *fsapi.Cred, p []byte, off int64
 	unaffected := f.stableReadersUnaffectedBy(ctx, p, off)
 	n.io.RLock()
 	defer n.io.RUnlock()
-	if err := cmp.Or(f.version.check(ctx, fs, c, n), fs.checkMutable(ctx, n)); err != nil {
+	if err := cmp.Or(f.version.check(ctx, fs, c, n), fs.checkContentChange(ctx, c, n, diskWrite)); err != nil {
 		return 0, 0, err
 	}
 	if err := fs.writeback.dropPrivilegesBeforeWrite(c, n); err != nil {
@@ -384,6 +388,11 @@ func (fs *FS) tryTruncate(ctx context.Context, c *fsapi.Cred, n *node, g *versio
 	}
 	n.io.RLock()
 	defer n.io.RUnlock()
+	if size < n.attr().Size {
+		if err := fs.disks.check(c, n.ino, diskReplace); err != nil {
+			return err
+		}
+	}
 	if touchTimes || size != n.attr().Size {
 		if err := g.check(ctx, fs, c, n); err != nil {
 			return err

@@ -170,6 +170,9 @@ func (fs *FS) Thaw(ctx context.Context) error {
 			return err
 		}
 	}
+	if fs.frozen.Load() {
+		fs.loadDisks(ctx)
+	}
 	fs.frozen.Store(false)
 	fs.frozenErr.Store(nil)
 	err := fs.reclaimer.dropOrphans()

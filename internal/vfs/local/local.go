@@ -30,6 +30,7 @@ type FS struct {
 
 	nfsClients NFSClients
 	locks      LockTable
+	disks      diskTable
 	virtual    *virtualTree
 }
 
@@ -62,6 +63,9 @@ func New(o Options) (*FS, error) {
 	if err := fs.nfsClients.loadRecords(); err != nil {
 		fs.cancel()
 		return nil, err
+	}
+	if !o.Frozen { // else Thaw does it
+		fs.loadDisks(fs.ctx)
 	}
 	if err := fs.beginChangeEpoch(fs.ctx); err != nil {
 		o.Log.Warn("change counters continue from the stored values: after a crash an ETag may repeat", "volume", fs.vol, "err", err)

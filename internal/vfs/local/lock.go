@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/disk"
 )
 
 // lockEnd is the End of a lock that reaches to the end of any file.
@@ -456,6 +457,9 @@ func (f *file) SetLock(ctx context.Context, l vfs.Lock, wait bool) error {
 		f.flocked.Store(true)
 	}
 	err := f.fs.locks.set(ctx, f, l, wait)
+	if err == nil && l.Flock && disk.IsDoor(&f.cred) {
+		f.fs.disks.add(f.n.ino)
+	}
 	if l.Flock && f.closed.Load() { // closed during the wait, so nothing else would release it
 		f.fs.locks.releaseFlocks(f)
 	}

@@ -92,6 +92,7 @@ type inodeState struct {
 
 	created, attrsSet, atimeSet, overwritten bool
 	truncated                                bool            // even to the size that it had
+	shrunk                                   bool            // truncated to a smaller size
 	madeCurrent                              bool            // it has become the current S3 version of a key
 	replaced                                 bool            // another inode has taken one of its names
 	keep                                     meta.UnlinkMode // if it has lost its last link
@@ -366,6 +367,9 @@ func (m *mutation) transact(tx *meta.Tx, apply func(x *txOp) error) error {
 	// These come first: an error may rest on a leased inode, or on a file that has not been flushed.
 	needsErr := m.checkNeeds(err == nil)
 	if err := cmp.Or(m.checkLeases(leaseSeq), needsErr, err); err != nil {
+		return err
+	}
+	if err := m.checkDisks(); err != nil {
 		return err
 	}
 	if err := m.checkClaims(); err != nil || m.dryRun {

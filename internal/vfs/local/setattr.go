@@ -310,6 +310,7 @@ func (x *txOp) truncate(in *meta.Inode, size int64) error {
 		return err
 	}
 	if size < in.Size {
+		x.m.use(in.Ino).shrunk = true
 		if _, err := x.tx.TruncateExtents(in, size, math.MaxInt); err != nil {
 			return err
 		}

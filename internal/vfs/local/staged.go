@@ -142,7 +142,7 @@ func (fs *FS) tryStageWrite(ctx context.Context, c *fsapi.Cred, n *node, g *vers
 	}
 	n.io.RLock()
 	defer n.io.RUnlock()
-	if err := cmp.Or(g.check(ctx, fs, c, n), fs.checkMutable(ctx, n)); err != nil {
+	if err := cmp.Or(g.check(ctx, fs, c, n), fs.checkContentChange(ctx, c, n, diskWrite)); err != nil {
 		return 0, false, err
 	}
 	if err := fs.writeback.dropPrivilegesBeforeWrite(c, n); err != nil {

@@ -63,6 +63,7 @@ func (fs *FS) runJanitor() {
 				fs.o.Log.Warn("the index of the trash could not be cleaned up; retrying", "err", err)
 			}
 			removeAbandonedUploads(fs)
+			fs.expireAttachments()
 			if err := fs.requests.deleteExpired(); err != nil {
 				fs.o.Log.Warn("old requests of NFS clients could not be deleted", "err", err)
 			}

@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/disk"
 )
 
 // CopyProgress reports the progress of a restore or clone.
@@ -574,7 +575,7 @@ func (t *treeCopy) updateInode(ctx context.Context, n *node, fn func(tx, snap *m
 	if n.isGone() {
 		return false, errGone(n.ino)
 	}
-	if err := fs.checkMutable(ctx, n); err != nil {
+	if err := fs.checkContentChange(ctx, t.c, n, diskReplace); err != nil {
 		return false, err
 	}
 	var stored *meta.Inode
@@ -690,7 +691,8 @@ func (t *treeCopy) copyXattrs(tx, snap *meta.Tx, in, source *meta.Inode) (change
 		return false, err
 	}
 	for _, name := range current {
-		if slices.Contains(wanted, name) || !isRestorableXattr(tx, in, name) {
+		protects := name == disk.ExclusiveXattr // a restore lowers no protection (D25)
+		if slices.Contains(wanted, name) || protects || !isRestorableXattr(tx, in, name) {
 			continue
 		}
 		changed = true

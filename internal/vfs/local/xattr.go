@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/disk"
 )
 
 // The name spaces of extended attributes, xattr(7).
@@ -122,6 +123,12 @@ func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name s
 		}
 		return []byte{}, nil
 	}
+	if name == disk.StateXattr && disk.IsDoor(c) {
+		return fs.diskStates(ctx, n)
+	}
+	if name == vfs.LockedXattr {
+		return fs.lockedText(ctx, c, n)
+	}
 	if name == vfs.KeepsXattr {
 		return fs.inherited.keepsText(ctx, n)
 	}
@@ -204,6 +211,9 @@ func (fs *FS) changeXattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, ch 
 		return err
 	}
 	defer n.unpin()
+	if ch.name == disk.UpdateXattr || ch.name == attachmentsXattr {
+		return fs.updateDisk(ctx, c, n, ch)
+	}
 	if err := n.checkNotTrashed(); err != nil {
 		return err
 	}
@@ -378,6 +388,7 @@ func (fs *FS) Listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) ([]st
 
 // visibleXattrs filters the stored names for c, and adds the policy, which is stored separately.
 func visibleXattrs(c *fsapi.Cred, names []string, flags meta.Flags) []string {
+	names = slices.DeleteFunc(names, func(s string) bool { return s == attachmentsXattr })
 	if c.Uid != 0 {
 		names = slices.DeleteFunc(names, func(s string) bool { return strings.HasPrefix(s, trustedNamespace) })
 	}

@@ -119,7 +119,7 @@ func (n *doorNode) mount() *nfsConn {
 	c := &nfsConn{Conn: n.nfs.dial(), r: n.r}
 	c.root = nfs3.ReadHandle(c.must(nfs3.MountProgram, nfs3.ProcMnt, xdr.AppendOpaque(nil, "/")))
 	c.disk = c.root
-	for _, name := range []string{nbd.Dir, "disk"} {
+	for _, name := range []string{".nbd", "disk"} {
 		c.disk = nfs3.ReadHandle(c.must(nfs3.Program, nfs3.ProcLookup, nfs3.Name{Dir: c.disk, Name: name}.Append(nil)))
 	}
 	return c
@@ -217,7 +217,7 @@ func twoNodes(t *testing.T) (r *rig, a, b *doorNode) {
 func (r *rig) diskHas(want string) {
 	r.Helper()
 	fs := r.client(nil)
-	a, err := vfs.Walk(r.Context(), fs, fsapi.Root, nbd.Dir+"/disk", false)
+	a, err := vfs.Walk(r.Context(), fs, fsapi.Root, ".nbd/disk", false)
 	r.ok(err)
 	f, err := fs.Open(r.Context(), fsapi.Root, a.Ino, vfs.OpenRead)
 	r.ok(err)

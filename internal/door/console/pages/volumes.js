@@ -2,6 +2,7 @@
 import { h, bytes, count, section, table, time, sh, none, when } from './dom.js'
 import { get, post, stream, mayAdmin, mayWrite } from './api.js'
 import { ask, toast } from './ask.js'
+import { diskTable, makeDisk } from './disks.js'
 import { pickPath } from './picker.js'
 import { act } from './page.js'
 import { chooseProtection, currentProtection, policyOf, protectionFields, protectionOf } from './protection.js'
@@ -27,6 +28,7 @@ export default async function open(main, _, signal) {
   )
   for (const v of volumes) {
     const { snapshots } = v.deleting ? { snapshots: [] } : await get('admin/snapshots', { volume: v.name })
+    const { devices } = v.deleting || !mayAdmin() ? { devices: [] } : await get('admin/devices', { name: v.name })
     const top = { volume: v.name, path: '/' },
       counted = () => usage(top, signal)
     const facts = !v.deleting && [
@@ -47,6 +49,7 @@ export default async function open(main, _, signal) {
         schedules.find(s => s.volume === v.name),
         v.name === first,
         facts,
+        devices,
       ),
     )
   }
@@ -58,8 +61,9 @@ export default async function open(main, _, signal) {
  * @param {Api.Schedule | undefined} schedule
  * @param {boolean} first
  * @param {Part} facts
+ * @param {Api.Device[]} disks
  */
-function volume(v, snapshots, schedule, first, facts) {
+function volume(v, snapshots, schedule, first, facts, disks) {
   const flag = first ? '' : ' -V ' + sh(v.name)
   const full = v.quota_bytes ? v.bytes / v.quota_bytes : 0
   return section(
@@ -74,6 +78,7 @@ function volume(v, snapshots, schedule, first, facts) {
             h('button', { onclick: act(() => chooseProtection({ volume: v.name, main: first }, '/')) }, 'Protection…'),
             h('button', { onclick: act(() => takeSnapshot(v, flag)) }, 'Take a snapshot…'),
             h('button', { onclick: act(() => setSchedule(v, schedule, flag)) }, 'Schedule…'),
+            h('button', { onclick: act(() => makeDisk(v.name, flag)) }, 'New disk…'),
             h('button', { onclick: act(() => deleteVolume(v)) }, 'Delete…'),
           ],
     ),
@@ -104,6 +109,7 @@ function volume(v, snapshots, schedule, first, facts) {
           : 'no schedule',
       ),
     ),
+    disks.length > 0 && diskTable(disks, flag),
     snapshots.length > 0 &&
       table(
         ['Snapshot', 'Taken', 'Only it has', ''],
