@@ -52,6 +52,15 @@ func (v *View) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs
 	return guarded, nil
 }
 
+// LockedByOtherDoor reports whether an inode that the principal has looked up has the vfs.LockedXattr for c's door.
+func (v *View) LockedByOtherDoor(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (bool, error) {
+	_, err := v.fs.Getxattr(ctx, &fsapi.Cred{Door: c.Door}, ino, vfs.LockedXattr)
+	if errors.Is(err, fsapi.NoAttr) { // also from a leader of an earlier release
+		return false, nil
+	}
+	return err == nil, err
+}
+
 // OpenToLock opens a file for locks only. It needs the right to write the file, and not that to read it.
 func (v *View) OpenToLock(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.File, error) {
 	d, path, err := v.beginChecked(ctx, ino, PutObject)

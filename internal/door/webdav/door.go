@@ -66,6 +66,7 @@ func (d *Door) Start(ctx context.Context) error {
 	ctx, d.stop = context.WithCancel(context.WithoutCancel(ctx))
 	d.loops.Go(func() { d.locks.expire(ctx) })
 	d.loops.Go(func() { d.locks.maintain(ctx) })
+	d.loops.Go(func() { d.locks.followReplaced(ctx) })
 	return nil
 }
 

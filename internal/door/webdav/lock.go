@@ -44,6 +44,9 @@ func (q *request) checkLocks(p *resource, s scope) error {
 			return tokenMissing(locks[0].href)
 		}
 	}
+	if s == scopeTree {
+		return q.checkForeignLocksInTree(p)
+	}
 	return nil
 }
 

@@ -84,6 +84,7 @@ func (t *lockTable) lockCurrentFile(ctx context.Context, l *lock, old *fileLock,
 	if err != nil {
 		return nil, err
 	}
+	t.watch.add(fs, l.key, a.Ino)
 	next := &fileLock{owner: t.owners.Add(1), shared: l.shared}
 	if old != nil {
 		// A handle fails when its session with another metadata group has ended, or its volume has moved.
@@ -128,6 +129,19 @@ func (t *lockTable) checkForeignLocks(ctx context.Context, k key, f vfs.File) er
 		err = lockServiceError(fsapi.WouldBlock)
 	}
 	return err
+}
+
+// checkForeignLocksInTree fails with 423 if a client of another door has locked p, or a file below it.
+func (q *request) checkForeignLocksInTree(p *resource) error {
+	switch locked, err := p.fs.LockedByOtherDoor(q.ctx, cred, p.attr.Ino); {
+	case errors.Is(err, fsapi.Stale): // another client has just deleted it, which the request will find
+		return nil
+	case err != nil || !locked:
+		return err
+	case p.isDir():
+		return refuse(http.StatusLocked, "a program on another mount has locked a file in %s: try again when it is done", q.displayPath(p))
+	}
+	return lockServiceError(fsapi.WouldBlock)
 }
 
 // relock moves the locks on p's path to the file that has just replaced the old one. The request has already

@@ -70,6 +70,7 @@ type lockTable struct {
 	o      *Options
 	paths  keymutex.Mutex // held while the fileLock of a path or the record of a token changes; taken before mu
 	owners atomic.Uint64  // the last owner ID assigned to a fileLock
+	watch  lockWatch
 
 	mu     sync.Mutex
 	byKey  map[key][]*lock   // guarded by mu
@@ -79,7 +80,10 @@ type lockTable struct {
 }
 
 func newLockTable(o *Options) *lockTable {
-	return &lockTable{o: o, byKey: map[key][]*lock{}, held: map[key]*fileLock{}}
+	return &lockTable{
+		o: o, byKey: map[key][]*lock{}, held: map[key]*fileLock{},
+		watch: lockWatch{replaced: make(chan key, maxReplaced), stops: map[string]func(){}},
+	}
 }
 
 // expire periodically removes expired locks until ctx is done.
@@ -92,7 +96,9 @@ func (t *lockTable) expire(ctx context.Context) {
 // maintain periodically calls lockFile for each locked path until ctx is done, because other doors may replace
 // the files.
 func (t *lockTable) maintain(ctx context.Context) {
+	defer t.watch.reset()
 	for pause := maintainEvery / 32; ; pause = min(2*pause, maintainEvery) { // other metadata groups may still be starting
+		t.watch.reset() // lockFile watches those that are still locked
 		t.mu.Lock()
 		keys := slices.Collect(maps.Keys(t.byKey))
 		t.mu.Unlock()

@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/test/harness"
 )
 
 func lockinfo(scope string) string {
@@ -138,6 +139,28 @@ func TestLocksAcrossDoors(t *testing.T) {
 	r.want(204, "UNLOCK", "/f", "", "Lock-Token: "+token)
 	f.Close()
 	r.want(204, "PUT", "/f", "y")
+}
+
+// A lock follows a file that another door has replaced, although no time passes.
+func TestLockFollowsReplacedFile(t *testing.T) {
+	r := newRig(t)
+	r.stop()
+	r.options.Clock = clocktest.NewManual(time.Now())
+	r.start(&httpdoor.Network{})
+	r.want(201, "PUT", "/new", "y")
+	r.locked("/f", "shared")
+	if err := r.fs.Rename(t.Context(), fsapi.Root, fsapi.RootIno, "new", fsapi.RootIno, "f", 0); err != nil {
+		t.Fatal(err)
+	}
+	f, err := flocked(t, r, "/f", vfs.LockNone)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	harness.Until(t, "the new file is locked", func() bool {
+		held, err := f.GetLock(t.Context(), wholeFile(0, false))
+		return err == nil && held.Type == vfs.LockRead
+	})
 }
 
 // A lock outlasts its server, unless it was released, or its credential has ended meanwhile.
