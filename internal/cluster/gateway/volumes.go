@@ -283,7 +283,9 @@ func (s nodeSession) Close(ctx context.Context) error {
 	brief, cancel := context.WithTimeout(ctx, byeTimeout)
 	defer cancel()
 	if _, err := s.Statfs(brief, fsapi.RootIno); err != nil && s.Idle() {
-		ctx = brief
+		// A leader in its grace period has not answered, but accepts the end of a session. Without a leader, nothing waits.
+		ctx, cancel = context.WithTimeout(ctx, byeTimeout)
+		defer cancel()
 	}
 	return s.FS.Close(ctx)
 }
