@@ -445,7 +445,7 @@ func TestOpenAPIMatchesHandlers(t *testing.T) {
 func TestEveryKindHasAStatus(t *testing.T) {
 	for k := range fsapi.Kind(fsapi.KindCount) {
 		s := httpdoor.Status(k)
-		internal := k == fsapi.Other || k == fsapi.Corrupt || k == fsapi.IO || k == fsapi.Lost
+		internal := k == fsapi.Other || k == fsapi.Corrupt || k == fsapi.IO
 		if (s == 500) != internal {
 			t.Errorf("%v: status %d", k, s)
 		}

@@ -178,7 +178,7 @@ func TestChunkedUpload(t *testing.T) {
 }
 
 func TestEveryKindHasAStatus(t *testing.T) {
-	own := map[fsapi.Kind]bool{fsapi.Other: true, fsapi.Corrupt: true, fsapi.IO: true, fsapi.Lost: true}
+	own := map[fsapi.Kind]bool{fsapi.Other: true, fsapi.Corrupt: true, fsapi.IO: true}
 	for k := range fsapi.Kind(fsapi.KindCount) {
 		if s := status(k); s < 400 || (s == http.StatusInternalServerError) != own[k] {
 			t.Errorf("%v has the status %d", k, s)
