@@ -6,6 +6,7 @@ import (
 	"context"
 	"io"
 
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/connection"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
@@ -42,6 +43,8 @@ func (c *keyUnlockCmd) Run(*globals) error   { return needsServerBuild("key unlo
 func (c *metaLoadCmd) Run(*globals) error    { return needsServerBuild("meta load") }
 func (c *metaHistoryCmd) Run(*globals) error { return needsServerBuild("meta history") }
 func (c *metaRestoreCmd) Run(*globals) error { return needsServerBuild("meta restore") }
+
+func syncRemoteMounts(context.Context, *client.Client) error { return nil }
 
 func readKit(string) ([]byte, error) { return nil, needsServerBuild("drill --kit") }
 
