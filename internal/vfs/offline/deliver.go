@@ -182,7 +182,7 @@ func (s *spool) end(b *batch, d *delivery, err error) {
 	}
 	lost := refused || d.dropped != ""
 	if err == nil {
-		s.tellPrograms(d, lost)
+		s.recordLoss(d, lost)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -217,8 +217,8 @@ func (s *spool) giveUp(d *delivery, refusal error) error {
 	return s.dir.setAside(d.batch, d.entry)
 }
 
-// tellPrograms puts what has not reached its file into the session's record of losses.
-func (s *spool) tellPrograms(d *delivery, lost bool) {
+// recordLoss puts what has not reached its file into the session's record of losses.
+func (s *spool) recordLoss(d *delivery, lost bool) {
 	losses := &s.session.Losses
 	err := fsapi.Errorf(fsapi.Lost, "%s lacks changes that were not synced: strake status says what became of them", d.path())
 	if d.adopted && d.lacksWrites && (d.existing == nil || d.Removed) { // a program may still read the deleted file

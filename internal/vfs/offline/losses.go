@@ -1,7 +1,6 @@
 package offline
 
 import (
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -89,28 +88,37 @@ func addNamed(paths []string, path string) []string {
 	return append(paths, path)
 }
 
-// setAside writes the data of an undeliverable entry, unencrypted, into the directory refusedName.
+// setAside writes the data of an undeliverable entry, unencrypted, into the directory refusedName. The file keeps its
+// path there if it can.
 func (d Dir) setAside(b *batch, e *entry) error {
-	dir, name := filepath.Join(d.join(refusedName), fmt.Sprint(b.stamp(), "-", uint64(e.Ino))), e.name()
+	top, name := filepath.Join(d.join(refusedName), b.stamp()), filepath.Base(e.name())
 	if e.needsServer() || e.Damaged {
 		name = namesake.Mark(name, partialMark)
 	}
-	if err := osfs.MkdirSynced(osfs.OS{}, dir, 0o700); err != nil {
-		return err
+	if path := filepath.Join(e.Path...); filepath.IsLocal(path) && !e.Deleted && !e.Removed {
+		if e.storePlain(filepath.Join(top, filepath.Dir(path), name), os.O_EXCL) == nil {
+			return nil
+		}
 	}
-	if err := storeWrites(filepath.Join(dir, name), append(writes{{Data: e.Base}}, e.writes...)); err != nil {
-		return errors.Join(err, os.RemoveAll(dir))
-	}
-	return osfs.OS{}.SyncDir(dir)
+	return e.storePlain(filepath.Join(fmt.Sprint(top, "-", uint64(e.Ino)), name), os.O_TRUNC)
 }
 
-func storeWrites(name string, all writes) error {
-	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+// storePlain writes the entry's version of its file to the local disk. flag says what to do if name exists.
+func (e *entry) storePlain(name string, flag int) (err error) {
+	if err := osfs.MkdirSynced(osfs.OS{}, filepath.Dir(name), 0o700); err != nil {
+		return err
+	}
+	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|flag, 0o600)
 	if err != nil {
 		return err
 	}
-	defer f.Close() // Sync reports a failure
-	for _, w := range all {
+	defer func() {
+		_ = f.Close() // Sync reports a failure
+		if err != nil {
+			_ = os.Remove(name) // the spool still has it
+		}
+	}()
+	for _, w := range append(writes{{Data: e.Base}}, e.writes...) {
 		if w.Size != nil {
 			err = f.Truncate(*w.Size)
 		} else {
@@ -120,5 +128,20 @@ func storeWrites(name string, all writes) error {
 			return err
 		}
 	}
-	return f.Sync()
+	_ = os.Chtimes(name, e.Atime, e.Mtime) // the content matters
+	if err := f.Sync(); err != nil {
+		return err
+	}
+	return osfs.OS{}.SyncDir(filepath.Dir(name))
+}
+
+// removeEmptyDirs removes the directories of a tree from which the user has taken all files.
+func removeEmptyDirs(dir string) {
+	entries, _ := os.ReadDir(dir) // on failure they stay
+	for _, e := range entries {
+		if e.IsDir() {
+			removeEmptyDirs(filepath.Join(dir, e.Name()))
+		}
+	}
+	_ = os.Remove(dir)
 }

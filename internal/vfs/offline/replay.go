@@ -5,9 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
@@ -80,17 +79,18 @@ func (r *replay) run() error {
 
 // step calls do for the entries that have not ended, in order, with at most parallel calls at a time.
 func (r *replay) step(all []*delivery, parallel int, do func(*delivery) (done bool, err error)) {
-	var g errgroup.Group
-	g.SetLimit(parallel)
-	for _, d := range all {
-		g.Go(func() error {
-			if !d.ended && r.interrupted.Load() == nil {
-				d.endStep(do(d))
+	var workers sync.WaitGroup
+	var taken atomic.Int64
+	for range parallel {
+		workers.Go(func() {
+			for n := taken.Add(1); n <= int64(len(all)) && r.interrupted.Load() == nil; n = taken.Add(1) {
+				if d := all[n-1]; !d.ended {
+					d.endStep(do(d))
+				}
 			}
-			return nil
 		})
 	}
-	_ = g.Wait() // no function fails
+	workers.Wait()
 }
 
 func (d *delivery) endStep(done bool, err error) {

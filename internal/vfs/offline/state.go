@@ -83,17 +83,11 @@ func (d Dir) Remove() (left string, err error) {
 		err = errors.Join(err, os.Remove(report))
 	}
 	err = errors.Join(err, d.extract())
-	aside, _ := os.ReadDir(d.join(refusedName))
-	for _, e := range aside {
-		if e.IsDir() {
-			_ = os.Remove(filepath.Join(d.join(refusedName), e.Name())) // it fails unless the user has taken the file
-		}
-	}
 	if d.removeEmptySpool() {
 		_ = os.Remove(d.join(keyName))
 	}
-	_ = os.Remove(d.join(refusedName)) // these fail unless they are empty
-	_ = os.Remove(string(d))
+	removeEmptyDirs(d.join(refusedName))
+	_ = os.Remove(string(d)) // it fails unless it is empty
 	for _, dir := range []string{string(d), d.join(refusedName)} {
 		if osfs.MayExist(osfs.OS{}, dir) {
 			left = dir

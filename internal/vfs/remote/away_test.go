@@ -381,7 +381,7 @@ func TestUnsentFileIsRefused(t *testing.T) {
 	l.comeHome()
 	l.hasLost = true
 	refused := l.Status().Refused
-	if len(refused) != 1 || filepath.Base(refused[0]) != "essay" {
+	if len(refused) != 1 || !strings.HasSuffix(refused[0], "/docs/essay") {
 		t.Fatalf("refused: %q", refused)
 	}
 	if b, err := os.ReadFile(refused[0]); string(b) != "mine" {
