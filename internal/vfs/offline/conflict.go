@@ -49,7 +49,7 @@ const readAccess = 4 // R_OK
 // the version that they were written against. The file is built under a temporary name and renamed once it is durable.
 // It is named as a conflict copy, unless it is a new file that nothing keeps from its own name.
 func (d *delivery) create(dir fsapi.Ino, name string, base *fsapi.Attr, ours bool) error {
-	partial := d.Damaged || d.needsServer() && !ours
+	partial := d.Damaged || d.Unfinished || d.needsServer() && !ours
 	to, exists, err := d.chooseName(dir, name, partial)
 	if err != nil {
 		return err

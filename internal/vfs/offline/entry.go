@@ -34,13 +34,14 @@ type entry struct {
 	Lineage vfs.Lineage
 	Newest  time.Time // stored instead of Lineage before release 0.19.0: the last ctime that the mount had caused
 
-	Made    *vfs.NewNode // Made, Names, Removed, Locked and Shared are as in remote.UnsavedInode
-	Names   []vfs.HardLink
-	Removed bool
-	Locked  bool
-	Shared  bool
-	OldName *vfs.HardLink // stored instead of Names before release 0.26.0
-	Deleted bool          // the mount has seen it deleted, so it does not come back as a conflict copy
+	Made       *vfs.NewNode // Made, Names, Removed, Locked, Shared and Unfinished are as in remote.UnsavedInode
+	Names      []vfs.HardLink
+	Removed    bool
+	Locked     bool
+	Shared     bool
+	Unfinished bool
+	OldName    *vfs.HardLink // stored instead of Names before release 0.26.0
+	Deleted    bool          // the mount has seen it deleted, so it does not come back as a conflict copy
 
 	Mode, Uid, Gid          uint32
 	HasMode, HasUid, HasGid bool      // gob would not store a pointer to 0
@@ -105,7 +106,7 @@ type span struct{ Off, End int64 }
 func newEntry(u *remote.UnsavedInode) *entry {
 	e := &entry{
 		Ino: u.Ino, Btime: u.Btime, Lineage: u.Lineage, Made: u.Made, Names: u.Names, Removed: u.Removed, writes: u.Writes,
-		Locked: u.Locked, Shared: u.Shared, Begun: u.Resent,
+		Locked: u.Locked, Shared: u.Shared, Unfinished: u.Unfinished, Begun: u.Resent,
 		Writer: writer{Uid: u.Cred.Uid, Gid: u.Cred.Gid, Groups: u.Cred.Groups, KernelChecked: u.Cred.KernelChecked},
 	}
 	e.Mode, e.HasMode = optional(u.Set.Mode)

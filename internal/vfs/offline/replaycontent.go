@@ -26,7 +26,9 @@ func (d *delivery) applyContent() error {
 	case err != nil || ours:
 	case same:
 		ours = d.begun && a.Size == d.Size
-	case d.begun || d.Lineage.Base.Change < a.Change && a.Change <= d.Lineage.Change:
+	case d.Truncated && a.Size > d.Size && !d.leavesHoles() && !d.Lineage.WentBack(a) && (len(d.Ranges) > 0 || d.Unfinished):
+		same, err = d.agreesWith(a) // later writes, such as one whose reply was lost, have continued the file
+	case d.begun || d.Unfinished || d.Lineage.Base.Change < a.Change && a.Change <= d.Lineage.Change:
 		// The apparent conflict may be a part of this entry's own writes, left by an interrupted replay or a
 		// partial flush. Lineage.Includes does not recognize such a flush if the attributes were changed after it.
 		ours, err = d.isPartlyAppliedTo(a)

@@ -210,6 +210,16 @@ func TestLateReplaySparesOthers(t *testing.T) {
 		l.comeHome()
 		l.has(map[string]string{"/f": "abc"})
 	})
+	withHardMount(t, "a line after ours", nil, func(l *laptop) {
+		l.save(l.local, "/f", "old")
+		l.save(l.FS, "/f", "a")
+		l.disconnect()
+		l.save(l.local, "/f", "ab")
+		l.ok(l.local.Syncfs(l.Context()))
+		l.loseSession()
+		l.comeHome()
+		l.has(map[string]string{"/f": "ab"})
+	})
 	withHardMount(t, "a save during the delivery", nil, func(l *laptop) {
 		l.save(l.FS, "/f", "mine")
 		l.disconnect()

@@ -27,11 +27,12 @@ type UnsavedInode struct {
 	Removed bool           // the last of Names is removed
 	Set     vfs.SetAttr    // its new mode, owner and times; never Size
 
-	Writes  []Write     // in order
-	Lineage vfs.Lineage // of Writes
-	Locked  bool        // Writes were made under a lock, which ends with the session (D13)
-	Shared  bool        // another client may have written between them, so their versions prove nothing
-	Resent  bool        // a restarted server may have got some again, with change counters beyond Lineage
+	Writes     []Write     // in order
+	Lineage    vfs.Lineage // of Writes
+	Locked     bool        // Writes were made under a lock, which ends with the session (D13)
+	Shared     bool        // another client may have written between them, so their versions prove nothing
+	Resent     bool        // a restarted server may have got some again, with change counters beyond Lineage
+	Unfinished bool        // a further write is on its way, and the server may have it
 }
 
 // Write is a change of a file's content.
@@ -110,6 +111,7 @@ func (i *inode) export() (*UnsavedInode, []*pendingWrite) {
 		oldest := i.uncommitted[0].Seq
 		u.Locked, u.Shared, u.Resent = u.Locked || oldest < i.lockLostAt, oldest < i.sharedAt, oldest < i.resentAt
 	}
+	u.Unfinished = slices.ContainsFunc(i.inFlight, func(k *pendingWrite) bool { return len(k.data) > 0 && k.AckedAt.IsZero() })
 	if i.writer != nil {
 		u.Cred = *i.writer
 	}
