@@ -29,9 +29,10 @@ type attachment struct {
 
 	// syncing is held shared by the client's syncs, and exclusively by the door's own. The latter may consume the
 	// handle's report of a write-back error, which no flush must pass before it is in failure.
-	syncing sync.RWMutex
-	failure atomic.Pointer[error] // fails the next flush; nil: none
-	written atomic.Uint64         // counts the changes that were acknowledged without a sync; grows under mu
+	syncing     sync.RWMutex
+	failure     atomic.Pointer[error] // fails the next flush; nil: none
+	unconfirmed atomic.Bool           // a sync has failed, and the client may not know yet
+	written     atomic.Uint64         // counts the changes that were acknowledged without a sync; grows under mu
 
 	mu        sync.Mutex      // held while the record is stored; taken after syncing
 	record    disk.Attachment // Unflushed is true only if that is known to be durable
@@ -73,12 +74,13 @@ func (a *attachment) register(durable bool) error {
 // findLosses makes the next flush fail if another attachment may have lost writes of this client.
 func (a *attachment) findLosses(others []disk.State) (err error) {
 	atRisk := func(s disk.State) bool {
-		coveredByFlush := s.Connected && a.table.has(a.key, s.ID) // it shares this connection's fate
+		here := a.table.find(a.key, s.ID)
+		coveredByFlush := s.Connected && here != nil && !here.unconfirmed.Load() // it shares this connection's fate
 		return s.HasUnflushedWritesOf(a.record.Client) && !coveredByFlush
 	}
 	// A connection at another node is now syncing, or losing its lock with its session. One that does neither in time
 	// counts as lost, because nothing would notice its failure later.
-	undecided := func(s disk.State) bool { return s.Connected && atRisk(s) }
+	undecided := func(s disk.State) bool { return s.Connected && a.table.find(a.key, s.ID) == nil && atRisk(s) }
 	wait, cancel := context.WithTimeout(a.ctx, leaveTimeout)
 	defer cancel()
 	for slices.ContainsFunc(others, undecided) && clock.Sleep(wait, clock.Real, registerInterval) == nil {
@@ -113,10 +115,13 @@ func (a *attachment) applyLocked(op disk.Op) error {
 func (a *attachment) acknowledgeLosses() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.losses == nil || a.failure.Load() != nil {
+	if a.failure.Load() != nil {
 		return
 	}
-	if a.applyLocked(disk.OpAcknowledge) == nil { // otherwise they are reported once more
+	if a.unconfirmed.Swap(false) && a.markIsStaleLocked() {
+		a.clearLocked()
+	}
+	if a.losses != nil && a.applyLocked(disk.OpAcknowledge) == nil { // otherwise they are reported once more
 		a.losses = nil
 	}
 }
@@ -139,7 +144,7 @@ func (a *attachment) close(mayReturn bool) error {
 	switch {
 	case a.record.Unflushed:
 		return fsapi.Errorf(fsapi.IO, "its last writes could not be stored")
-	case mayReturn || handleErr != nil: // the server has ended the connection, and not the client
+	case mayReturn || handleErr != nil: // the client has not ended the connection itself
 	case a.supported:
 		_ = a.applyLocked(disk.OpDetach) // otherwise the record expires
 	}
@@ -159,8 +164,14 @@ func (t *attachmentTable) of(key string) []*attachment {
 	return t.byKey[key]
 }
 
-func (t *attachmentTable) has(key string, id disk.ID) bool {
-	return slices.ContainsFunc(t.of(key), func(a *attachment) bool { return a.id == id && !a.leaving.Load() })
+// find returns an attachment whose client is connected, or nil.
+func (t *attachmentTable) find(key string, id disk.ID) *attachment {
+	for _, a := range t.of(key) {
+		if a.id == id && !a.leaving.Load() {
+			return a
+		}
+	}
+	return nil
 }
 
 func (t *attachmentTable) add(a *attachment) {

@@ -4,6 +4,8 @@ import (
 	"bufio"
 	"context"
 	"crypto/tls"
+	"errors"
+	"io"
 	"net"
 	"sync"
 	"time"
@@ -50,7 +52,9 @@ func (c *conn) Serve() error {
 	if clientLeft {
 		dev.attachment.acknowledgeLosses()
 	}
-	if err := dev.close(c.d.stopping.Load() && !clientLeft); err != nil {
+	// A client that is killed closes its connection. One whose connection was reset or has timed out may still run.
+	mayReturn := !clientLeft && (c.d.stopping.Load() || !errors.Is(err, io.EOF))
+	if err := dev.close(mayReturn); err != nil {
 		c.d.o.Log.Warn("nbd: if this client reconnects, its next flush fails", "device", c.deviceName(), "client", c.Name(), "err", err)
 	}
 	_ = c.net.Close() // last, so that a client that waits for it finds the device free

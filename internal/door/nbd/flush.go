@@ -64,6 +64,9 @@ func (a *attachment) sync() error {
 	}
 	a.syncing.RLock()
 	err := a.file.Sync(a.ctx, true)
+	if err != nil {
+		a.unconfirmed.Store(true)
+	}
 	a.syncing.RUnlock()
 	if err != nil {
 		return err
@@ -95,6 +98,7 @@ func (a *attachment) syncUnasked(ctx context.Context) error {
 	err := a.file.Sync(ctx, true)
 	if onlyDelayed := ctx.Err() != nil || errors.Is(err, fsapi.CodeOutage); err != nil && !onlyDelayed {
 		a.failure.Store(&err)
+		a.unconfirmed.Store(true)
 	}
 	return err
 }
@@ -132,9 +136,7 @@ func (a *attachment) settle() {
 
 // markIsStaleLocked reports whether the mark is set although a crash would hide nothing. REQUIRES a.mu.
 func (a *attachment) markIsStaleLocked() bool {
-	failure := a.failure.Load()
-	hasOwnFailure := failure != nil && !errors.Is(*failure, errLostWrites) // inherited losses have their own records
-	return a.record.Unflushed && a.flushed == a.written.Load() && !hasOwnFailure && !a.closed
+	return a.record.Unflushed && a.flushed == a.written.Load() && !a.unconfirmed.Load() && !a.closed
 }
 
 // mayClearNowLocked takes a token from a bucket of clearBurst, which is full again at a.clearDebt. REQUIRES a.mu.

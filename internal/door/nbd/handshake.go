@@ -219,7 +219,7 @@ func (c *conn) exportName(data []byte) (*openDevice, error) {
 		return nil, err
 	}
 	if _, err := c.net.Write(dev.export.Append(nil, !c.noZeroes)); err != nil {
-		return nil, errors.Join(err, dev.close(c.d.stopping.Load()))
+		return nil, errors.Join(err, dev.close(true))
 	}
 	return dev, nil
 }
@@ -263,7 +263,7 @@ func (c *conn) describe(o nbd.Option, data []byte) (*openDevice, error) {
 		}
 	}
 	if _, err := c.net.Write(nbd.AppendReply(b, o, nbd.RepAck, nil)); err != nil {
-		return nil, errors.Join(err, dev.close(c.d.stopping.Load()))
+		return nil, errors.Join(err, dev.close(true))
 	}
 	return dev, nil
 }

@@ -25,7 +25,7 @@ const Dir = ".nbd"
 // Door is the name of the NBD door, in credentials and lock owners.
 const Door = "nbd"
 
-// Grace is how long a disk is kept for a client whose server has stopped or failed.
+// Grace is how long a disk is kept for a client whose server or connection has failed, or whose server has stopped.
 const Grace = time.Minute
 
 // The extended attributes of a disk.

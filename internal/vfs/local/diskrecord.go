@@ -156,6 +156,8 @@ func admitAttachment(others []disk.State, a *disk.Attachment) error {
 		// A client that expects others was exclusive only by the disk's mark, whose present state is in a.
 		conflicts := (s.Exclusive && !s.Shared || a.Exclusive) && !s.ReadOnly && !a.ReadOnly
 		switch {
+		case a.ReadOnly && s.Reserved && s.Exclusive && !s.Shared: // the reader's flock would keep the returning client out
+			return fsapi.Errorf(fsapi.Busy, "the disk %s", describeUse(s))
 		case s.Client.Is(a.Client): // among the connections of one client, the flocks decide
 			if s.ReadOnly == a.ReadOnly {
 				s.Reserved = false
