@@ -28,6 +28,8 @@ var faults = []fault{
 	{name: "cut-look", strike: func(r *round) { r.cutOff(); r.lookFor(r.seconds(12, 40)) }},
 	{name: "cut-crash", strike: func(r *round) { r.crashLater(r.cutOff()...) }},
 	{name: "cut-kill", strike: func(r *round) { r.cutOff(); r.crash(r.primary); r.outlastGrace() }},
+	{name: "deaf-kill", strike: func(r *round) { r.loseReplies(); r.crash(r.primary); r.outlastGrace() }},
+	{name: "deaf-crash", strike: func(r *round) { r.crashLater(r.loseReplies()...) }},
 	{name: "kill-cut", strike: func(r *round) {
 		r.awaitOne()
 		r.crash(r.primary)
@@ -103,14 +105,19 @@ func (r *round) awaitOne() {
 
 // cutOff pulls the cables of all clients and of one node that does not lead, each at the moment of its own programs. It returns
 // those machines.
-func (r *round) cutOff() []*mount {
+func (r *round) cutOff() []*mount { return r.cutOffBy(func(m *mount) { m.setCable(false) }) }
+
+// loseReplies is cutOff after which the mounts do not know what the server has got.
+func (r *round) loseReplies() []*mount { return r.cutOffBy((*mount).deafen) }
+
+func (r *round) cutOffBy(cut func(*mount)) []*mount {
 	victims := r.clients()
 	if i := slices.IndexFunc(r.writers, func(m *mount) bool { return m.kind == ownMount && m != r.primary }); i >= 0 {
 		victims = append(victims, r.writers[i])
 	}
 	for left := len(victims); left > 0; {
 		if m := r.awaitNext(); slices.Contains(victims, m) {
-			m.setCable(false)
+			cut(m)
 			r.logf("%s is cut off", m.name)
 			r.degraded = r.degraded || m.kind == ownMount
 			left--

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -176,7 +177,20 @@ func (m *machine) setCable(plugged bool) {
 
 // limitUpload gives the machine a slow line, so that its mount has a backlog when a program ends.
 func (m *machine) limitUpload() {
-	if out, err := m.Command("tc", strings.Fields("qdisc add dev eth0 root tbf rate 20mbit burst 32k latency 200ms")...).CombinedOutput(); err != nil {
-		m.t.Fatalf("tc: %v: %s", err, out)
+	m.tc(m.Netns, "qdisc add dev eth0 root tbf rate 20mbit burst 32k latency 200ms")
+}
+
+// deafen drops the packets to the machine for a moment, and then pulls its cable. The server thus carries out the last requests,
+// but their replies are lost.
+func (m *machine) deafen() {
+	m.tc(m.bridge, "qdisc add dev "+m.name+" root pfifo limit 0")
+	time.Sleep(100 * time.Millisecond)
+	m.setCable(false)
+	m.tc(m.bridge, "qdisc del dev "+m.name+" root")
+}
+
+func (m *machine) tc(in *harness.Netns, command string) {
+	if out, err := in.Command("tc", strings.Fields(command)...).CombinedOutput(); err != nil {
+		m.t.Fatalf("tc %s: %v: %s", command, err, out)
 	}
 }

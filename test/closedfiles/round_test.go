@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -154,7 +155,8 @@ func (r *round) verify() {
 }
 
 func (s *site) report(j *job, through *mount, err error) {
-	s.t.Errorf("%s (as a user: %t, exit: %v), read through %s:\n%v\n%.600s", j.dir, j.asUser, j.err, through.name, err, &j.stderr)
+	listing, _ := exec.Command("find", filepath.Join(through.work, j.dir), "-printf", `%P (inode %i, mode %m, %s bytes); `).CombinedOutput()
+	s.t.Errorf("%s (as a user: %t, exit: %v), read through %s:\n%v\n%.600s%s", j.dir, j.asUser, j.err, through.name, err, &j.stderr, listing)
 }
 
 // summarize shows how much the rule has demanded of some jobs.
