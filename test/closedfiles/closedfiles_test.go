@@ -140,9 +140,7 @@ func (s *site) finish(jobs []*job) {
 			s.t.Errorf("all files have arrived, but: %v", err)
 		}
 	}
-	for _, j := range jobs {
-		if err := j.check(s.observer); err != nil {
-			s.report(j, s.observer, fmt.Errorf("after the unmount: %w", err))
-		}
+	if err := forAll(jobs, func(j *job) error { return j.await(s.observer, 0) }); err != nil {
+		s.t.Errorf("after the unmount: %v", err)
 	}
 }

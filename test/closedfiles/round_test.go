@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -52,6 +53,7 @@ func (s *site) newRound(name string, rng *rand.Rand, everything bool) *round {
 		}
 		r.late = append(r.late, r.newJob(m, pick(rng, programs...), "late-"))
 	}
+	must(s.t, forAll(slices.Concat(r.jobs, r.late), func(j *job) error { return j.prepare(s.observer.work) }))
 	r.primary.run("flush") // the old versions
 	return r
 }
@@ -65,7 +67,6 @@ func (r *round) newJob(m *mount, p program, prefix string) *job {
 	} else {
 		j.files = drawTree(r.rng, r.bucket != nil || r.rng.IntN(6) == 0)
 	}
-	must(r.t, j.prepare(r.observer.work))
 	return j
 }
 
@@ -81,31 +82,36 @@ func (r *round) jobsOn(m *mount) []*job {
 // startPrograms starts the programs, and draws the step at which each mount is sent to r.reached.
 func (r *round) startPrograms(when timing) {
 	r.logf("the programs start; %s leads", r.primary.name)
-	var begin []func() error
+	stepsLeft := map[*mount]*atomic.Int64{}
 	for _, m := range r.writers {
-		left := new(atomic.Int64)
+		steps := 0
 		for _, j := range r.jobsOn(m) {
-			left.Add(int64(j.steps()))
-			begin = append(begin, func() error {
-				return j.start(func() {
-					if left.Add(-1) == 0 {
-						r.reached <- m
-					}
-				})
-			})
+			steps += j.steps()
 		}
 		if when == during || when == either && r.rng.IntN(2) == 0 {
-			left.Store(1 + r.rng.Int64N(left.Load()))
+			steps = 1 + r.rng.IntN(steps)
 		}
+		stepsLeft[m] = new(atomic.Int64)
+		stepsLeft[m].Store(int64(steps))
 	}
-	// One after the other, the first mount would be idle before the last has begun.
-	results := make(chan error)
-	for _, start := range begin {
-		go func() { results <- start() }()
+	must(r.t, forAll(r.jobs, func(j *job) error {
+		return j.start(func() {
+			if stepsLeft[j.mount].Add(-1) == 0 {
+				r.reached <- j.mount
+			}
+		})
+	}))
+}
+
+// forAll calls fn for all jobs at once, and returns all errors.
+func forAll(jobs []*job, fn func(*job) error) error {
+	errs := make([]error, len(jobs))
+	var wg sync.WaitGroup
+	for i, j := range jobs {
+		wg.Go(func() { errs[i] = fn(j) })
 	}
-	for range begin {
-		must(r.t, <-results)
-	}
+	wg.Wait()
+	return errors.Join(errs...)
 }
 
 func (r *round) startLatePrograms() {
@@ -139,24 +145,29 @@ func (r *round) awaitPrograms() {
 
 // verify waits until the observer sees every promised file, and then the writer itself. Nothing asks the mounts to send.
 func (r *round) verify() {
-	defer r.watchdog(*arrival+harness.Timeout, "the files could not be read").Stop()
-	deadline := time.Now().Add(*arrival)
-	for _, j := range r.jobs {
-		for _, through := range []*mount{r.observer, j.mount} {
-			if err := harness.Poll(time.Until(deadline), func() error { return j.check(through) }); err != nil {
-				r.report(j, through, errors.Unwrap(err))
-				break
-			}
+	defer r.watchdog(2**arrival+harness.Timeout, "the files could not be read").Stop()
+	err := forAll(r.jobs, func(j *job) error {
+		if err := j.await(r.observer, *arrival); err != nil {
+			return err
 		}
+		return j.await(j.mount, *arrival)
+	})
+	if err != nil {
+		r.t.Error(err)
 	}
 	for _, m := range r.writers {
 		r.logf("%s: %s", m.name, summarize(r.jobsOn(m)))
 	}
 }
 
-func (s *site) report(j *job, through *mount, err error) {
+// await repeats check until it passes. Its error has what is needed to understand a failure.
+func (j *job) await(through *mount, timeout time.Duration) error {
+	err := harness.Poll(timeout, func() error { return j.check(through) })
+	if err == nil {
+		return nil
+	}
 	listing, _ := exec.Command("find", filepath.Join(through.work, j.dir), "-printf", `%P (inode %i, mode %m, %s bytes); `).CombinedOutput()
-	s.t.Errorf("%s (as a user: %t, exit: %v), read through %s:\n%v\n%.600s%s", j.dir, j.asUser, j.err, through.name, err, &j.stderr, listing)
+	return fmt.Errorf("%s (as a user: %t, failed: %t), read through %s:\n%w\n%.600s%s", j.dir, j.asUser, j.err != nil, through.name, err, &j.stderr, listing)
 }
 
 // summarize shows how much the rule has demanded of some jobs.
