@@ -70,7 +70,8 @@ func (list mountReports) print(w io.Writer, flushed bool) {
 		case r.Laptop:
 			fmt.Fprintln(w, "to send them, run 'strake connect'. If the server is gone for good: 'strake disconnect --force'")
 		default:
-			inert.Fprintf(w, "to send them, mount that volume again, at any directory. If its server is gone for good: strake spool extract %q\n", r.Spool)
+			inert.Fprintf(w, "to send them, mount that volume again as before, or anywhere with --server. "+
+				"If its server is gone for good: strake spool extract %q\n", r.Spool)
 		}
 	}
 }

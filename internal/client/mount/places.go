@@ -6,8 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-
-	"golang.org/x/sys/unix"
+	"syscall"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/mountinfo"
@@ -169,7 +168,8 @@ func keyApart(keyFile, dir, mountPoint string) string {
 	if osfs.MkdirSynced(osfs.OS{}, filepath.Dir(keyDir), 0o755) != nil { // others read the configuration in /etc/strake
 		return ""
 	}
-	if osfs.MkdirSynced(osfs.OS{}, keyDir, 0o700) != nil || unix.Access(keyDir, unix.W_OK) != nil {
+	const writable = 2 // W_OK
+	if osfs.MkdirSynced(osfs.OS{}, keyDir, 0o700) != nil || syscall.Access(keyDir, writable) != nil {
 		return ""
 	}
 	return keyFile

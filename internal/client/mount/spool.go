@@ -9,9 +9,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
@@ -126,7 +125,7 @@ func (s spool) isOrphan() bool {
 		return osfs.Absent(err)
 	}
 	defer f.Close()
-	return unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB) == nil
+	return syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB) == nil
 }
 
 // claim waits until no other process works on an orphan. It returns fsapi.NotExist if one has removed it.
@@ -138,7 +137,7 @@ func (s spool) claim(ctx context.Context) (io.Closer, error) {
 			_ = os.Remove(s.file(claimSuffix))
 			_ = lock.Close()
 			return nil, fsapi.Errorf(fsapi.NotExist, "%s has been sent to its server meanwhile", s)
-		case !errors.Is(err, unix.EWOULDBLOCK):
+		case !errors.Is(err, syscall.EWOULDBLOCK):
 			return lock, err
 		case clock.Sleep(ctx, clock.Real, 50*time.Millisecond) != nil:
 			return nil, fsapi.Errorf(fsapi.Busy, "a mount is sending the files of %s to their server: try again later", s)
