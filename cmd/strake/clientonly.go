@@ -6,7 +6,6 @@ import (
 	"context"
 	"io"
 
-	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/connection"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
@@ -44,7 +43,7 @@ func (c *metaLoadCmd) Run(*globals) error    { return needsServerBuild("meta loa
 func (c *metaHistoryCmd) Run(*globals) error { return needsServerBuild("meta history") }
 func (c *metaRestoreCmd) Run(*globals) error { return needsServerBuild("meta restore") }
 
-func syncRemoteMounts(context.Context, *client.Client) error { return nil }
+func syncRemoteMounts(context.Context, *globals) error { return nil }
 
 func readKit(string) ([]byte, error) { return nil, needsServerBuild("drill --kit") }
 
@@ -97,9 +96,10 @@ const spoolName = "spool"
 
 type mountReports []struct{}
 
-func surveyMounts(*globals, bool) mountReports { return nil }
-func (mountReports) needAttention() bool       { return false }
-func (mountReports) print(io.Writer, bool)     {}
+func surveyMounts(*globals, bool) mountReports   { return nil }
+func (mountReports) needAttention() bool         { return false }
+func (mountReports) concernServer(*globals) bool { return false }
+func (mountReports) print(io.Writer, bool)       {}
 
 func uploadStraysNow(context.Context, *connection.Server) {}
 func strayDir(*connection.Server) string                  { return "" }

@@ -31,7 +31,7 @@ func (c *flushCmd) Run(g *globals) error {
 	if err := syncMounts(g.ctx, server); err != nil {
 		return err
 	}
-	mountErr := syncRemoteMounts(g.ctx, server)
+	mountErr := syncRemoteMounts(g.ctx, g)
 	if _, err := client.Invoke(g.ctx, server, apiv1.Flush, api.Empty{}); err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ const snapshotSyncTimeout = 30 * time.Second
 func (g *globals) syncBeforeSnapshot() {
 	ctx, cancel := context.WithTimeout(g.ctx, snapshotSyncTimeout)
 	defer cancel()
-	if err := syncRemoteMounts(ctx, g.client()); err != nil && g.ctx.Err() == nil {
+	if err := syncRemoteMounts(ctx, g); err != nil && g.ctx.Err() == nil {
 		inert.Fprintf(os.Stderr, "strake: warning: the latest changes in a mount may be missing: %v\n", err)
 	}
 }

@@ -4,10 +4,13 @@ type spoolCmd struct {
 	List    spoolListCmd    `cmd:"" default:"1" help:"List the remote mounts, and the files that they have not sent. It needs no server. It exits with 3 unless everything is saved."`
 	Extract spoolExtractCmd `cmd:"" help:"Decrypt the unsent files of a server that is gone for good. They stay on this machine, and no mount sends them any more."`
 	Sync    spoolSyncCmd    `cmd:"" hidden:"" help:"Save what was written to one mount, for the container plugins."`
+	Sources spoolSourcesCmd `cmd:"" hidden:"" help:"List the ended mounts with unsent files, for the plugins."`
 	Umount  spoolUmountCmd  `cmd:"" hidden:"" help:"Act as the helper of umount(8)."`
 }
 
 type spoolListCmd struct{}
+
+type spoolSourcesCmd struct{}
 
 type spoolExtractCmd struct {
 	Spool string `arg:"" help:"Directory of the spool, as strake spool lists it." type:"path"`

@@ -10,8 +10,10 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"syscall"
 	"time"
 
+	"github.com/strakefs/strake/internal/client/fusemount"
 	"github.com/strakefs/strake/internal/client/mount"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
@@ -42,12 +44,26 @@ func (list mountReports) needAttention() bool {
 	return slices.ContainsFunc(list, func(r mount.Report) bool { return r.NeedsAttention() })
 }
 
+// concernServer reports whether a mount of the command's server needs attention.
+func (list mountReports) concernServer(g *globals) bool {
+	if !list.needAttention() {
+		return false
+	}
+	store := g.client().StoreID(g.ctx)
+	return slices.ContainsFunc(list, func(r mount.Report) bool {
+		return r.NeedsAttention() && (store == "" || r.Store == "" || r.Store == store)
+	})
+}
+
 // print names the files that the servers lack, and says what to do. Unless the mounts were flushed, it omits those that
 // have no such files.
 func (list mountReports) print(w io.Writer, flushed bool) {
 	for i := range list {
 		r := &list[i]
 		name := fmt.Sprintf("the mount of %s at %s", r.Source, r.Dir)
+		if r.Dir == "" { // its record cannot be read
+			name = "a mount"
+		}
 		if r.User != "" {
 			name += " as " + r.User
 		}
@@ -111,17 +127,30 @@ func (c *spoolExtractCmd) Run(g *globals) error {
 
 func (c *spoolSyncCmd) Run(g *globals) error {
 	if c.Dir != "" {
-		if err := syncIfRemote(g.ctx, g, c.Dir); err != nil {
+		if err := syncMountAt(g.ctx, g, c.Dir); err != nil {
 			return err
 		}
 	}
 	return g.spoolPlaces().CheckEnded(c.Source)
 }
 
-// syncIfRemote calls mount.Places.Sync, and succeeds if dir is not a remote mount.
-func syncIfRemote(ctx context.Context, g *globals, dir string) error {
+func (*spoolSourcesCmd) Run(g *globals) error {
+	for _, r := range surveyMounts(g, false) {
+		if !r.Mounted && r.Changes.UnsentFiles > 0 {
+			fmt.Println(r.Source)
+		}
+	}
+	return nil
+}
+
+// syncMountAt makes durable what was written to the mount at dir, as far as this user can reach it.
+func syncMountAt(ctx context.Context, g *globals, dir string) error {
 	err := g.spoolPlaces().Sync(ctx, dir)
-	if errors.Is(err, fsapi.NotExist) {
+	if !errors.Is(err, fsapi.NotExist) {
+		return err
+	}
+	err = fusemount.SyncTop(ctx, dir) // it is the server's own mount, or another user's
+	if errors.Is(err, syscall.EACCES) || errors.Is(err, syscall.ENOTCONN) || errors.Is(err, syscall.ENOENT) {
 		return nil
 	}
 	return err
@@ -139,7 +168,7 @@ func (c *spoolUmountCmd) Run(g *globals) error {
 	if !has("-l") && !has("-f") && !has("-N") { // the first two must not wait, and the third is for another namespace
 		ctx, cancel := context.WithTimeout(g.ctx, helperTimeout)
 		defer cancel()
-		unsaved = syncIfRemote(ctx, g, dir)
+		unsaved = syncMountAt(ctx, g, dir)
 	}
 	if g.ctx.Err() != nil {
 		return fsapi.Errorf(fsapi.Interrupted, "%s stays mounted", dir)

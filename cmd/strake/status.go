@@ -46,7 +46,7 @@ func (c *statusCmd) Run(g *globals) error {
 		return c.withoutServer(g, err)
 	}
 	mounts := surveyMounts(g, false)
-	if mounts.needAttention() {
+	if mounts.concernServer(g) {
 		s.Problems = append(s.Problems, "a mount on this machine has not saved everything: 'strake spool' names the files")
 		if s.Health == api.HealthOK {
 			s.Health = api.HealthAttention

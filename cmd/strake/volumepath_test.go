@@ -21,6 +21,7 @@ var notVolumePaths = map[string][]string{
 	"a local path in the mount, also without a server": {"offline add folders", "offline remove folders"},
 	"resolved by Run, as the kind of job decides":      {"job start args"},
 	"no path": {
+		"mount options",
 		"serve listen", "setup prefix", "setup person", "connect code", "connect address", "audit text", "drive add domain", "policy set policy",
 		"versions restore", "snapshot diff from", "snapshot diff to", "drill without", "trace layer", "replica forget as",
 	},

@@ -155,6 +155,33 @@ func TestSpoolOfSibling(t *testing.T) {
 	r.noLitter()
 }
 
+// While the server cannot take an earlier mount's file, the next mount does not call that file or itself saved.
+func TestSpoolThatCannotBeSent(t *testing.T) {
+	harness.NightlyOnly(t)
+	r := newSpoolRig(t)
+	r.mount("a")
+	name := r.strand(r.Path("a"))
+	r.refused(name, "umount", "--force", r.Path("a"))
+	r.serve("first", "127.0.0.1:7420")
+	if r.run("", "cat", "/"+name, "--data", r.data) == letter {
+		t.Skip("the server saved the file just before it was killed")
+	}
+	r.run("", "quota", "set", "/", "--bytes", "64KiB", "--data", r.data)
+	r.mount("a")
+	file := r.Path("a/" + name)
+	must(t, os.WriteFile(r.Path("a/good"), nil, 0o644))
+	if r.Command("sync", file).Run() == nil || os.Rename(file, r.Path("a/good")) == nil {
+		t.Fatal("an incomplete file was synced, or has replaced another")
+	}
+	r.refused(name, "umount", r.Path("a"))
+	r.mount("a")
+	r.run("", "quota", "set", "/", "--bytes", "1GiB", "--data", r.data)
+	harness.Eventually(t, "the delivery", func() error { return r.Command(r.strake, "spool", "sync", r.Path("a")).Run() })
+	must(t, os.Rename(file, r.Path("a/good")))
+	r.hasLetter(r.Path("a/good"))
+	r.run("unmounted", "umount", r.Path("a"))
+}
+
 // A stop does not wait for ever for a dead server.
 func TestSpoolAtShutdown(t *testing.T) {
 	harness.NightlyOnly(t)
@@ -180,8 +207,11 @@ func TestSpoolOfDocker(t *testing.T) {
 			_ = r.Command(r.strake, "umount", "--force", m.Dir).Run()
 		}
 	})
-	harness.Start(t, r.Command(r.strake, "docker", "--name", "spooltest", "--socket", socket, "--mounts", r.Path("docker"),
-		"--via", "fuse", "--server", r.url, "--token-file", filepath.Join(r.data, "token")))
+	start := func() *harness.Process {
+		return harness.Start(t, r.Command(r.strake, "docker", "--name", "spooltest", "--socket", socket, "--mounts", r.Path("docker"),
+			"--via", "fuse", "--server", r.url, "--token-file", filepath.Join(r.data, "token")))
+	}
+	plugin := start()
 	call := func(name string) error {
 		out, err := r.Command("curl", "-sS", "--fail-with-body", "--unix-socket", socket, "-d", `{"Name": "data", "ID": "1"}`,
 			"http://plugin/VolumeDriver."+name).CombinedOutput()
@@ -206,6 +236,9 @@ func TestSpoolOfDocker(t *testing.T) {
 		t.Error("the unmount has succeeded, although a file is unsent")
 	}
 	r.serve("first", "127.0.0.1:7420")
+	plugin.Kill()
+	start()
+	harness.Eventually(t, "the delivery, without a container", func() error { return r.Command(r.strake, "spool").Run() })
 	must(t, call("Mount"))
 	r.hasLetter(filepath.Join(dir, name))
 	must(t, call("Unmount"))

@@ -49,9 +49,9 @@ func thisMachine() (m machine, err error) {
 // contained reports whether this process is in a different mount namespace than the host.
 func (m machine) contained() bool { return slices.Contains(m.spaces, "mnt") }
 
-// run runs a command on the host and waits for it. If the command fails, its output becomes the error. A daemon
+// run runs a command on the host and returns its output. If the command fails, its output becomes the error. A daemon
 // that the command starts outlives this process.
-func (m machine) run(ctx context.Context, env []string, command ...string) error {
+func (m machine) run(ctx context.Context, env []string, command ...string) (string, error) {
 	var output bytes.Buffer
 	started := make(chan *exec.Cmd, 1)
 	failed := make(chan error, 1)
@@ -65,16 +65,16 @@ func (m machine) run(ctx context.Context, env []string, command ...string) error
 	})
 	select {
 	case err := <-failed:
-		return fsapi.Wrap(fsapi.IO, err, "start "+command[0]+" on this machine")
+		return "", fsapi.Wrap(fsapi.IO, err, "start "+command[0]+" on this machine")
 	case cmd := <-started:
 		err := cmd.Wait()
 		if err == nil {
-			return nil
+			return output.String(), nil
 		}
 		if text := strings.TrimSpace(output.String()); text != "" {
-			return fsapi.Errorf(fsapi.IO, "%s", strings.TrimPrefix(text, "strake: "))
+			return "", fsapi.Errorf(fsapi.IO, "%s", strings.TrimPrefix(text, "strake: "))
 		}
-		return fsapi.Wrap(fsapi.IO, err, command[0])
+		return "", fsapi.Wrap(fsapi.IO, err, command[0])
 	}
 }
 

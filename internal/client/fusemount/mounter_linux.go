@@ -145,9 +145,15 @@ func (m *Mounter) outside(dir string) string { return m.o.Outside + strings.Trim
 
 // strake runs this program on the host with the given arguments.
 func (m *Mounter) strake(ctx context.Context, args ...string) error {
+	_, err := m.output(ctx, args...)
+	return err
+}
+
+// output is like strake, and returns what the program has printed.
+func (m *Mounter) output(ctx context.Context, args ...string) (string, error) {
 	on, err := thisMachine()
 	if err != nil {
-		return err
+		return "", err
 	}
 	program, env := "", os.Environ()
 	if on.contained() {
@@ -158,7 +164,7 @@ func (m *Mounter) strake(ctx context.Context, args ...string) error {
 		program, err = os.Executable()
 	}
 	if err != nil {
-		return fsapi.Wrap(fsapi.IO, err, "find this program")
+		return "", fsapi.Wrap(fsapi.IO, err, "find this program")
 	}
 	env = append(env, "STRAKE_TOKEN="+m.o.Token, "STRAKE_TOKEN_FILE=", "STRAKE_SERVER=", "STRAKE_CA=")
 	if m.o.Data != "" {
@@ -221,6 +227,8 @@ const (
 	pollInterval = 2 * time.Second
 	// retryInterval replaces pollInterval after a failed repair.
 	retryInterval = 30 * time.Second
+	// spoolInterval is the time between attempts to deliver the spools of ended mounts.
+	spoolInterval = time.Minute
 	// idleTimeout is how long an unused volume stays mounted, in case another container needs it.
 	idleTimeout = 10 * time.Second
 	// unmountTimeout is how long to wait for an unmount. The mount process keeps flushing after that.
@@ -228,17 +236,19 @@ const (
 )
 
 // Tend maintains the mounts until ctx ends. It repairs dead mounts, including those inside containers, and
-// unmounts unused volumes.
+// unmounts unused volumes. It also has the spools of ended mounts delivered.
 func (m *Mounter) Tend(ctx context.Context) {
 	healthy := false // start with a repair, since a predecessor may have left dead mounts
 	pause := pollInterval
 	var lastWarning string
+	var spoolsDue time.Time // zero: no spool is waiting
 	for {
 		own := m.mounted()
 		for _, o := range own {
 			healthy = healthy && m.probe.Alive(o.At)
 		}
 		if m.needsRepair.Swap(false) || !healthy {
+			spoolsDue = time.Now()
 			err := m.Repair(ctx)
 			healthy = err == nil
 			pause = pollInterval
@@ -248,6 +258,11 @@ func (m *Mounter) Tend(ctx context.Context) {
 					lastWarning = err.Error()
 					m.o.Log.Warn("cannot remount volumes whose process has exited; retrying", "err", err)
 				}
+			}
+		}
+		if !spoolsDue.IsZero() && !time.Now().Before(spoolsDue) {
+			if spoolsDue = (time.Time{}); m.mountUnsent(ctx) {
+				spoolsDue = time.Now().Add(spoolInterval)
 			}
 		}
 		m.sweep(ctx, own)

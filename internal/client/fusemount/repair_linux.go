@@ -125,7 +125,7 @@ func (m *Mounter) report(pid string, o mountinfo.Mount, err error) error {
 func (m *Mounter) replace(ctx context.Context, o mountinfo.Mount, put func(from string, to mountinfo.Mount) error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	name, err := url.PathUnescape(strings.TrimSuffix(strings.TrimPrefix(o.Source, m.o.Name+":"), defaultVolumeDir))
+	name, err := m.volumeName(o.Source)
 	if err != nil {
 		return err
 	}
@@ -139,6 +139,11 @@ func (m *Mounter) replace(ctx context.Context, o mountinfo.Mount, put func(from 
 	}
 	defer root.Close()
 	return put(fdPath(root), o)
+}
+
+// volumeName returns the volume that the source of one of this Mounter's mounts names.
+func (m *Mounter) volumeName(source string) (string, error) {
+	return url.PathUnescape(strings.TrimSuffix(strings.TrimPrefix(source, m.o.Name+":"), defaultVolumeDir))
 }
 
 // openRoot opens the root of the bind mount o, a directory or file, below the mount point volume. It follows no

@@ -2,7 +2,6 @@ package fusemount
 
 import (
 	"context"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -34,7 +33,7 @@ func (m *Mounter) Sync(ctx context.Context, at string) error {
 	case m.Has(bind):
 		err = m.strake(ctx, "spool", "sync", "--source="+bind.Source, "--", m.outside(table[i].At))
 	case isServed: // the local server's mount
-		err = syncTop(ctx, table[i].At)
+		err = SyncTop(ctx, table[i].At)
 	}
 	if err != nil && ctx.Err() != nil {
 		return fsapi.Errorf(fsapi.TimedOut, "the server has not saved everything that was written to %s yet. "+
@@ -43,20 +42,23 @@ func (m *Mounter) Sync(ctx context.Context, at string) error {
 	return err
 }
 
-// syncTop opens the top directory of a mount with O_SYNC, which syncs the whole mount.
-func syncTop(ctx context.Context, dir string) error {
-	done := make(chan error, 1)
-	go func() { // blocks until the server can store, or exits
-		top, err := os.OpenFile(dir, os.O_RDONLY|os.O_SYNC, 0)
-		if err == nil {
-			_ = top.Close()
+// mountUnsent mounts each volume for which an ended mount has left unsent changes, which delivers them. Their containers
+// may never return to this machine. It reports whether there was such a volume.
+func (m *Mounter) mountUnsent(ctx context.Context) (found bool) {
+	sources, _ := m.output(ctx, "spool", "sources") // a driver that cannot run this has mounted nothing
+	for source := range strings.SplitSeq(sources, "\n") {
+		name, err := m.volumeName(source)
+		if err != nil || !strings.HasPrefix(source, m.o.Name+":") {
+			continue
 		}
-		done <- err
-	}()
-	select {
-	case err := <-done:
-		return fsapi.Wrap(fsapi.IO, err, "save what was written (the server's log names the files)")
-	case <-ctx.Done():
-		return ctx.Err()
+		found = true
+		m.o.Log.Info("mounting a volume to send the files that an earlier mount has left: 'strake spool' names them", "volume", name)
+		m.mu.Lock()
+		_, err = m.volume(ctx, name)
+		m.mu.Unlock()
+		if err != nil {
+			m.o.Log.Warn("unsent files stay on this machine for now", "volume", name, "err", err)
+		}
 	}
+	return found
 }

@@ -23,6 +23,7 @@ import (
 type State struct {
 	Saved   bool               `json:"saved"`             // all writes before the request are durable on the server
 	Saving  bool               `json:"saving,omitempty"`  // Saved is false because the sync outlasted saveTimeout
+	Spool   OfflineDir         `json:"spool,omitempty"`   // tells two mounts apart that have used one socket
 	Error   string             `json:"error,omitempty"`   // why the sync failed
 	Changes api.OfflineStatus  `json:"changes"`           // empty from mounts before 0.26.0
 	Offline *api.OfflineStatus `json:"offline,omitempty"` // Changes again; nil without Options.Offline
@@ -161,7 +162,7 @@ func (m *remoteMount) state() State {
 	if final := m.final.Load(); final != nil {
 		return *final
 	}
-	s := State{Changes: m.fs.Status()}
+	s := State{Spool: m.rec.Spool, Changes: m.fs.Status()}
 	s.Changes.Conflicts = append(m.orphans.conflictCopies(), s.Changes.Conflicts...)
 	if m.rec.Laptop {
 		s.Offline = new(s.Changes)

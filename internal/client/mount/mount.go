@@ -57,6 +57,8 @@ type Options struct {
 	Offline OfflineDir
 	// OfflineKey is the preferred key file for Offline.
 	OfflineKey string
+	// Force, once closed, makes an unmount stop waiting for the server. It may be nil.
+	Force <-chan struct{}
 	// Places has the spool, unless Offline is set, and the orphans to deliver.
 	Places Places
 	// User names the user whom Dial signs in as; "": none. A mount delivers only the orphans of its own user.
@@ -98,7 +100,7 @@ type remoteMount struct {
 	server  localmount.Server
 	mounted atomic.Bool            // server is set
 	store   atomic.Pointer[string] // the store of the first connection that has named one
-	orphans orphanSender
+	orphans *orphanSender
 
 	syncs struct { // read-locked during a sync
 		sync.RWMutex
@@ -182,7 +184,7 @@ func (m *remoteMount) open(ctx context.Context) (*localmount.Options, error) {
 		Socket: controlSocket(dir), MountNS: namespace("mnt"), NetNS: namespace("net"),
 	}
 	session := m.sessionOptions(local.ReadOnly)
-	m.orphans = orphanSender{places: m.o.Places, session: session, log: m.log, retryAt: map[spool]time.Time{}, logged: map[spool]string{}}
+	m.orphans = newOrphanSender(m.o.Places, session)
 	if filepath.IsAbs(spoolOption) {
 		m.orphans.places.roots = append(slices.Clip(m.o.Places.roots), root{dir: spoolOption})
 	}
@@ -202,6 +204,7 @@ func (m *remoteMount) open(ctx context.Context) (*localmount.Options, error) {
 	if m.fs, err = openFS(ctx, &m.rec, session); err != nil {
 		return nil, err
 	}
+	m.orphans.losses = &m.fs.Session().Losses
 	if noSpool != nil {
 		m.log.Warn("there is no disk for unsent changes, so closing a file waits for the server: name one with the mount option spool=DIR", "why", noSpool)
 	}

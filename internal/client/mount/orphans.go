@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"net"
 	"slices"
 	"sync"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/vfs/offline"
 	"github.com/strakefs/strake/internal/vfs/remote"
 )
@@ -25,26 +27,107 @@ const (
 	orphanRetry = time.Minute
 )
 
-// orphanSender delivers the spools of ended mounts, each through a session of its own. Only one goroutine may call
-// deliverAll at a time.
+// orphanSender delivers the spools of ended mounts, each through a session of its own. Safe for concurrent use.
 type orphanSender struct {
 	places  Places
 	session remote.Options // of a hard session, without the callbacks of a mount
+	losses  *remote.Losses // of the mount's own session
 	log     *slog.Logger
+
+	// Only deliverAll uses these.
 	retryAt map[spool]time.Time
 	logged  map[spool]string // the last message about each
 
 	mu        sync.Mutex
-	conflicts []string // guarded by mu
+	adopted   map[spool]adoption // guarded by mu
+	conflicts []string           // guarded by mu
 }
 
-// deliverAll delivers the orphans that belong to id, removes empty ones of any identity, and logs the others.
-func (o *orphanSender) deliverAll(ctx context.Context, id identity) {
-	for _, s := range o.places.spools() {
-		// Another user's files must not be written with this mount's rights.
-		if time.Now().Before(o.retryAt[s]) || !s.isOrphan() || isForeign(s.file(recordSuffix)) {
+// adoption is an orphan that this mount answers for, until it is delivered and the user has dealt with any loss.
+type adoption struct {
+	id      identity
+	awaited []fsapi.Ino // the files that lack its writes
+}
+
+func newOrphanSender(places Places, session remote.Options) *orphanSender {
+	return &orphanSender{
+		places: places, session: session, log: session.Log,
+		retryAt: map[spool]time.Time{}, logged: map[spool]string{}, adopted: map[spool]adoption{},
+	}
+}
+
+// adopt makes the mount answer for an orphan of id that has unsent changes.
+func (o *orphanSender) adopt(s spool, id identity) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if _, known := o.adopted[s]; known {
+		return
+	}
+	if rec, err := s.record(); err != nil || rec.Identity != id || !hasUnsent(new(s.status())) {
+		return
+	}
+	a := adoption{id: id, awaited: s.dir().UnsentInodes()}
+	o.adopted[s] = a
+	for _, ino := range a.awaited {
+		o.losses.Await(ino, fsapi.Errorf(fsapi.Lost, "earlier writes to this file are still in %s", s))
+	}
+}
+
+// review updates the adoptions from the disk, since another process may deliver an orphan too. It returns fsapi.Lost
+// if any remains.
+func (o *orphanSender) review() error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	var errs []error
+	var before []fsapi.Ino
+	unsent := map[fsapi.Ino]bool{}
+	for s, a := range o.adopted {
+		before = append(before, a.awaited...)
+		a.awaited = s.dir().UnsentInodes()
+		for _, ino := range a.awaited {
+			unsent[ino] = true
+		}
+		st := s.status()
+		if !hasUnsent(&st) && len(st.Refused)+len(st.LostFiles) == 0 {
+			delete(o.adopted, s)
 			continue
 		}
+		o.adopted[s] = a
+		errs = append(errs, fsapi.Errorf(fsapi.Lost, "an earlier mount of the volume has not saved everything: %s", describe(s, &st)))
+	}
+	for _, ino := range before {
+		if !unsent[ino] {
+			o.losses.Await(ino, nil)
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// flush tries once to deliver the adopted orphans. It returns fsapi.Lost if the server still lacks any of their changes.
+func (o *orphanSender) flush(ctx context.Context) error {
+	o.mu.Lock()
+	adopted := maps.Clone(o.adopted)
+	o.mu.Unlock()
+	for _, s := range slices.SortedFunc(maps.Keys(adopted), compareAge) {
+		if ctx.Err() == nil {
+			_ = o.handle(ctx, s, adopted[s].id) // the disk shows the outcome
+		}
+	}
+	return o.review()
+}
+
+// deliverAll delivers the orphans that belong to id, removes empty ones of any identity, and logs the others. Calls must
+// not overlap.
+func (o *orphanSender) deliverAll(ctx context.Context, id identity) {
+	defer func() { _ = o.review() }() // the loop logs what remains
+	due := slices.DeleteFunc(o.places.spools(), func(s spool) bool {
+		// Another user's files must not be written with this mount's rights.
+		return time.Now().Before(o.retryAt[s]) || !s.isOrphan() || isForeign(s.file(recordSuffix))
+	})
+	for _, s := range due { // all of them first, since ctx may end during a delivery
+		o.adopt(s, id)
+	}
+	for _, s := range due {
 		err := o.handle(ctx, s, id)
 		if ctx.Err() != nil {
 			return
@@ -84,6 +167,9 @@ func (o *orphanSender) handle(ctx context.Context, s spool, id identity) error {
 		return err
 	}
 	defer claim.Close()
+	if !osfs.MayExist(osfs.OS{}, string(s)) {
+		rec.KeyFile = "" // the user may have moved the directory, which is useless without its key
+	}
 	if st := s.status(); hasUnsent(&st) && rec.Identity == id { // another mount may have sent it meanwhile
 		o.log.Info("sending the files that an earlier mount has left", "mount", rec.Dir, "files", st.UnsentPaths)
 		if err := o.deliver(ctx, &rec); err != nil {
@@ -117,6 +203,7 @@ func (o *orphanSender) deliver(ctx context.Context, rec *record) error {
 	defer cancel()
 	closeErr := fs.Close(closing)
 	o.noteConflicts(fs)
+	o.losses.Adopt(&fs.Session().Losses)
 	if commitErr != nil {
 		return commitErr
 	}

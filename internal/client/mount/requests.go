@@ -16,7 +16,6 @@ import (
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/mountinfo"
-	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/door/localmount"
 )
 
@@ -91,10 +90,21 @@ func (r *record) sync(ctx context.Context) error {
 
 // SyncAll makes durable what was written to each of this user's running mounts of a store, and waits until ctx ends. store is as in
 // api.StoreHeader; "" means all stores. A mount in another network namespace counts as another machine's.
+// It also fails if an ended mount of the store has left unsent changes.
 //
 // Mounts before 0.26.0 do not name their store. They are given saveTimeout, and cause no error.
-func SyncAll(ctx context.Context, store string) error {
+func (p Places) SyncAll(ctx context.Context, store string) error {
 	records := socketRecords()
+	var orphans []record
+	for _, s := range p.spools() {
+		switch r, err := s.record(); {
+		case err != nil || store != "" && r.Identity.Store != store:
+		case s.isOrphan():
+			orphans = append(orphans, r)
+		case !slices.ContainsFunc(records, func(o record) bool { return o.Socket == r.Socket }): // a node's sockets may be elsewhere
+			records = append(records, r)
+		}
+	}
 	errs := make([]error, len(records))
 	var syncing sync.WaitGroup
 	for i, r := range records {
@@ -109,6 +119,11 @@ func SyncAll(ctx context.Context, store string) error {
 		}
 	}
 	syncing.Wait()
+	for _, r := range orphans {
+		if hasUnsent(new(spool(r.Spool).status())) {
+			errs = append(errs, r.leftBehind())
+		}
+	}
 	return errors.Join(errs...)
 }
 
@@ -175,16 +190,20 @@ func (p Places) Sync(ctx context.Context, dir string) error {
 // CheckEnded returns fsapi.Lost while an ended mount with this source in the mount table has unsent changes. The losses
 // of such a mount fail only one call.
 func (p Places) CheckEnded(source string) error {
+	running := slices.DeleteFunc(socketRecords(), func(r record) bool { return r.Source != source || r.NetNS != namespace("net") || !listens(r.Socket) })
 	for _, s := range p.spools() {
 		old, err := s.record()
 		if err != nil || old.Source != source || !s.isOrphan() {
 			continue
 		}
-		if st := s.status(); !hasUnsent(&st) && osfs.Exists(osfs.OS{}, s.file(reportedSuffix)) {
+		isOfFormerStore := len(running) > 0 && !slices.ContainsFunc(running, func(r record) bool { return r.Identity == old.Identity })
+		if err = old.leftBehind(); err == nil || isOfFormerStore {
 			continue
 		}
-		if err := old.leftBehind(); err != nil {
-			_ = os.Mkdir(s.file(reportedSuffix), 0o700) // on failure it is reported again
+		if hasUnsent(new(s.status())) {
+			return err
+		}
+		if marked := os.Mkdir(s.file(reportedSuffix), 0o700); !errors.Is(marked, os.ErrExist) {
 			return err
 		}
 	}

@@ -113,8 +113,13 @@ func (p Places) spools() (list []spool) {
 			}
 		}
 	}
-	slices.SortFunc(list, func(a, b spool) int { return strings.Compare(filepath.Base(string(a)), filepath.Base(string(b))) })
+	slices.SortFunc(list, compareAge)
 	return list
+}
+
+// compareAge orders spools by the time in their names.
+func compareAge(a, b spool) int {
+	return strings.Compare(filepath.Base(string(a)), filepath.Base(string(b)))
 }
 
 // isOrphan reports whether the spool's mount has certainly ended. The lock is shared, so that two processes that ask

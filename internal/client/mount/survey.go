@@ -4,18 +4,22 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 )
 
 // Report is the state of a running mount, or of what an ended one has left.
 type Report struct {
-	Dir     string `json:"dir"`    // the mount point
-	Source  string `json:"source"` // the server and the volume, for people
+	Dir     string `json:"dir"`             // the mount point
+	Source  string `json:"source"`          // the server and the volume, for people
+	Store   string `json:"store,omitempty"` // as in api.StoreHeader
 	User    string `json:"user,omitempty"`
 	Spool   string `json:"spool,omitempty"` // "": the mount has none
 	Mounted bool   `json:"mounted"`
@@ -29,7 +33,7 @@ type Report struct {
 // NeedsAttention reports whether the user must act. A running mount that only waits for its server needs none.
 func (r *Report) NeedsAttention() bool {
 	c := &r.Changes
-	return hasLosses(c) || c.UnsentError != "" || c.DiskError != "" || !r.Mounted && hasUnsent(c)
+	return hasLosses(c) || c.UnsentError != "" || c.DiskError != "" && r.Spool != "" || !r.Mounted && hasUnsent(c)
 }
 
 // Survey reports on the running mounts, and on the orphans that are not empty. With flush, each mount first tries to
@@ -37,7 +41,10 @@ func (r *Report) NeedsAttention() bool {
 func (p Places) Survey(ctx context.Context, flush bool) []Report {
 	var records []record
 	for _, s := range p.spools() {
-		r, _ := s.record() // a spool with a damaged record is reported without its mount point
+		r, err := s.record() // a spool with a damaged record is reported without its mount point
+		if r.Link = ""; err != nil {
+			r.Link = p.linkTo(s)
+		}
 		records = append(records, r)
 	}
 	for _, r := range socketRecords() {
@@ -55,12 +62,26 @@ func (p Places) Survey(ctx context.Context, flush bool) []Report {
 	return slices.DeleteFunc(reports, func(r Report) bool { return !r.Mounted && !r.NeedsAttention() })
 }
 
+// linkTo returns the symlink by which a spool was found, or "".
+func (p Places) linkTo(s spool) string {
+	for _, r := range p.roots {
+		link := filepath.Join(r.dir, filepath.Base(s.file(recordSuffix)))
+		if _, err := os.Readlink(link); err == nil {
+			return link
+		}
+	}
+	return ""
+}
+
 func (r *record) report(ctx context.Context, flush bool) Report {
-	out := Report{Dir: r.Dir, Source: r.Source, User: r.Identity.User, Spool: string(r.Spool), Laptop: r.Laptop}
+	out := Report{Dir: r.Dir, Source: r.Source, Store: r.Identity.Store, User: r.Identity.User, Spool: string(r.Spool), Laptop: r.Laptop}
 	s := spool(r.Spool)
 	hasOwnerLock := s != "" && !r.Laptop
 	if hasOwnerLock && s.isOrphan() { // its socket may be a later mount's by now
 		out.Changes = s.status()
+		if r.Link != "" && !osfs.Exists(osfs.OS{}, s.file(recordSuffix)) {
+			out.Changes.UnsentError = fmt.Sprintf("the spool %s is missing: mount its disk, or delete %s if that is gone", s, r.Link)
+		}
 		return out
 	}
 	request := statusRequest
@@ -71,7 +92,7 @@ func (r *record) report(ctx context.Context, flush bool) Report {
 	defer cancel()
 	state, err := ask(ctx, r.Socket, r.Dir, request)
 	out.Mounted = hasOwnerLock || !errors.Is(err, fsapi.NotExist)
-	if err == nil {
+	if err == nil && state.Spool == r.Spool {
 		out.Saved, out.Changes = state.Saved, state.Changes
 		if !state.Saving && !state.Changes.Away && !out.NeedsAttention() { // nothing else would show why a sync has failed
 			out.Changes.UnsentError = state.Error
@@ -82,7 +103,7 @@ func (r *record) report(ctx context.Context, flush bool) Report {
 		out.Changes = s.status()
 	}
 	if out.Mounted {
-		out.Error = "its process does not answer"
+		out.Error = "its process does not answer, or waits for its server after an unmount"
 		out.Changes.Lost = nil // it may still save what the disk marks as being at risk
 	}
 	return out

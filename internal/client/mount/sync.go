@@ -33,7 +33,10 @@ func (m *remoteMount) barrier(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return m.fs.Commit(ctx)
+	if err := m.fs.Commit(ctx); err != nil {
+		return err
+	}
+	return m.orphans.flush(ctx)
 }
 
 // sync calls barrier. If the mount is ending, it returns the result of that instead.

@@ -18,6 +18,8 @@ const (
 	// stopWait is how long a mount whose process must stop waits for the server before it relies on its spool. It is
 	// longer than a failover.
 	stopWait = 20 * time.Second
+	// slowStopWait replaces stopWait while the server is connected.
+	slowStopWait = 2 * time.Minute
 )
 
 // awaitUnmount returns when the mount should end, and reports whether by force.
@@ -32,31 +34,34 @@ func (m *remoteMount) awaitUnmount(ctx context.Context) (force bool) {
 
 // unmount unmounts, and waits for the server to save everything. ctx ends when the process must stop.
 func (m *remoteMount) unmount(ctx context.Context, again <-chan struct{}, force bool) error {
-	saving, giveUp := context.WithCancel(context.Background())
+	patience, giveUp := context.WithCancel(context.Background())
 	defer giveUp()
 	saved := make(chan error, 1)
 	go func() {
-		m.syncIfInUse(saving)
-		saved <- m.detachAndClose(saving)
+		m.syncIfInUse(patience)
+		saved <- m.detachAndClose(patience)
 	}()
-	for began := time.Now(); ; {
-		isConnected := m.fs.Session().Presence.Connected()
-		mustStop := ctx.Err() != nil && !isConnected && time.Since(began) >= stopWait // a dead server must not hold up a shutdown
-		switch {
-		case force && isConnected:
-			time.AfterFunc(forceWait, giveUp)
-		case force:
-			giveUp()
-		case mustStop && m.canSpool():
+	for began, forced := time.Now(), m.o.Force; ; {
+		limit := stopWait
+		if m.fs.Session().Presence.Connected() {
+			limit = slowStopWait
+		}
+		isOverdue := ctx.Err() != nil && time.Since(began) >= limit // a server must not hold up a shutdown
+		if force || isOverdue && m.canSpool() {
 			giveUp()
 		}
 		select {
 		case err := <-saved:
 			return err
 		case <-again:
-			giveUp()
+			force = true
+		case <-forced:
+			force, forced = true, nil
 		case force = <-m.requests:
 		case <-time.After(progressInterval):
+			if !m.o.Embedded && !isOverdue { // without a spool, the service manager's timeout ends the wait
+				sdnotify.ExtendStop()
+			}
 			m.logWaiting()
 		}
 	}
@@ -71,8 +76,8 @@ func (m *remoteMount) syncIfInUse(ctx context.Context) {
 }
 
 // detachAndClose ends the kernel's mount, which writes its pages back, and then the session. Programs that use the mount
-// get the same grace as requests to a stopping server.
-func (m *remoteMount) detachAndClose(saving context.Context) error {
+// get the same grace as requests to a stopping server. After patience has ended, a connected server still gets forceWait.
+func (m *remoteMount) detachAndClose(patience context.Context) error {
 	busy, cancel := context.WithTimeout(context.Background(), stream.ShutdownGrace)
 	defer cancel()
 	unmountErr := m.server.Unmount(busy)
@@ -80,20 +85,27 @@ func (m *remoteMount) detachAndClose(saving context.Context) error {
 	m.syncs.Lock() // waits for the calls of sync, which beginClose has interrupted
 	m.syncs.closed = true
 	m.syncs.Unlock()
+	saving, stop := context.WithCancel(context.Background())
+	defer stop()
+	defer context.AfterFunc(patience, func() {
+		if m.fs.Session().Presence.Connected() {
+			time.AfterFunc(forceWait, stop)
+		} else {
+			stop()
+		}
+	})()
+	orphansErr := m.orphans.flush(patience)
 	closeErr := m.fs.Close(saving)
 	if lost := m.lost.Load(); lost != nil && closeErr == nil {
 		closeErr = *lost
 	}
-	return errors.Join(unmountErr, closeErr)
+	return errors.Join(unmountErr, closeErr, orphansErr)
 }
 
 // canSpool reports whether the local disk can keep what the server lacks.
 func (m *remoteMount) canSpool() bool { return m.rec.Spool != "" && m.fs.Status().DiskError == "" }
 
 func (m *remoteMount) logWaiting() {
-	if !m.o.Embedded {
-		sdnotify.ExtendStop()
-	}
 	outcome := "to lose it"
 	if m.canSpool() {
 		outcome = "to keep it on this machine for the next mount"

@@ -18,16 +18,18 @@ import (
 )
 
 const (
-	mountRetry = 5 * time.Second // between attempts to mount
-	mountIdle  = time.Second     // how long a server's in-process mount must be idle before it is replaced
+	mountRetry        = 5 * time.Second  // between attempts to mount
+	forcedUnmountWait = 30 * time.Second // for the write-back and the abort of a busy mount
+	mountIdle         = time.Second      // how long a server's in-process mount must be idle before it is replaced
 )
 
 // Mounts manages the FUSE mounts of a node's process. Like 'strake mount', each uses a session, so it follows the
 // leader, and its open files survive when the server restarts in another role. Safe for concurrent use.
 type Mounts struct {
-	cfg   *config.Config
-	log   *slog.Logger
-	again <-chan struct{}
+	cfg         *config.Config
+	log         *slog.Logger
+	again       <-chan struct{}
+	serverEnded chan struct{}
 
 	running sync.WaitGroup
 	mu      sync.Mutex
@@ -37,11 +39,11 @@ type Mounts struct {
 
 // NewMounts returns an empty set of mounts. A signal on again makes a stopping mount leave its unsaved data in its spool.
 func NewMounts(cfg *config.Config, log *slog.Logger, again <-chan struct{}) *Mounts {
-	return &Mounts{cfg: cfg, log: log, again: again, stops: map[string]context.CancelFunc{}}
+	return &Mounts{cfg: cfg, log: log, again: again, serverEnded: make(chan struct{}), stops: map[string]context.CancelFunc{}}
 }
 
 // During calls serve, and unmounts everything when ctx ends or serve returns. The mounts need the server to save
-// their data, so the context passed to serve is cancelled only after they have finished.
+// their data, so the context passed to serve is cancelled only after they have finished. Call it once.
 func (m *Mounts) During(ctx context.Context, serve func(context.Context) error) error {
 	serving, saved := context.WithCancel(context.WithoutCancel(ctx))
 	ctx, end := context.WithCancel(ctx)
@@ -52,9 +54,10 @@ func (m *Mounts) During(ctx context.Context, serve func(context.Context) error) 
 	})
 	err := serve(serving)
 	end()
+	close(m.serverEnded)
 	select {
 	case <-serving.Done():
-	case <-time.After(stream.ShutdownGrace + time.Second): // they are unmounted, and have no server to save to
+	case <-time.After(stream.ShutdownGrace + forcedUnmountWait):
 	}
 	return err
 }
@@ -153,7 +156,7 @@ func (m *Mounts) start(o mount.Options) <-chan error {
 func (m *Mounts) serve(ctx context.Context, o mount.Options, tried func(error)) {
 	defer tried(nil)
 	o.HasFailover, o.Embedded = func() bool { return true }, true
-	o.Places = mount.InData(m.cfg.Data.Dir)
+	o.Places, o.Force = mount.InData(m.cfg.Data.Dir), m.serverEnded
 	for logged := ""; ; {
 		mounted := false
 		route, err := forward.NewVolumeDialer(ctx, m.cfg.Data.Dir, o.Volume)

@@ -77,7 +77,7 @@ func (j *journal) load(withData bool) ([]*batch, error) {
 	x, err := j.loadIndex()
 	if err != nil {
 		return nil, fsapi.Errorf(fsapi.Corrupt, "%s has unsent files, but is damaged, lacks its key or is of a later release (%v): "+
-			"restore %s, upgrade, or move it elsewhere", j.path(""), err, j.dir.join(keyName))
+			"restore %s, upgrade, or save it with its key (cp -rL %s ELSEWHERE) and delete it", j.path(""), err, j.dir.join(keyName), j.dir)
 	}
 	if withData && len(x.Batches) > 0 {
 		if err := j.loadData(&x); err != nil {

@@ -73,6 +73,19 @@ func (d Dir) Status() (api.OfflineStatus, error) {
 	return st, err
 }
 
+// UnsentInodes returns the files for which a Dir that is not mounted has written data. Status reports why it cannot be read.
+func (d Dir) UnsentInodes() (list []fsapi.Ino) {
+	batches, _ := (&journal{dir: d}).load(false)
+	for _, b := range batches {
+		for _, e := range b.Entries {
+			if len(e.Ranges) > 0 {
+				list = append(list, e.Ino)
+			}
+		}
+	}
+	return list
+}
+
 // Remove deletes a Dir that is not mounted, except for the data that never reached the server. It returns the
 // directory in which those files remain under their own names, or "" if there are none.
 func (d Dir) Remove() (left string, err error) {

@@ -1,7 +1,9 @@
 package remote
 
 import (
+	"cmp"
 	"context"
+	"maps"
 	"sync"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -16,6 +18,7 @@ type Losses struct {
 	mu         sync.Mutex
 	unsynced   map[fsapi.Ino]error // fails the next fsync of a file or directory; guarded by mu
 	damaged    map[fsapi.Ino]Loss  // files that lack writes; guarded by mu
+	awaited    map[fsapi.Ino]error // see Await; guarded by mu
 	unreported error               // fails the next Syncfs or Close; guarded by mu
 }
 
@@ -58,6 +61,32 @@ func (r *Losses) Record(l Loss) {
 	}
 }
 
+// Await makes each fsync and new name of a file fail with err, because the spool of an earlier mount has writes that
+// the file lacks. A nil err ends that, and so does emptying the file.
+func (r *Losses) Await(ino fsapi.Ino, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err == nil {
+		delete(r.awaited, ino)
+		return
+	}
+	if r.awaited == nil {
+		r.awaited = map[fsapi.Ino]error{}
+	}
+	r.awaited[ino] = err
+}
+
+// Adopt records the damaged files of another session of the volume, which has reported them to its own caller.
+func (r *Losses) Adopt(other *Losses) {
+	other.mu.Lock()
+	damaged := maps.Clone(other.damaged)
+	other.mu.Unlock()
+	for _, l := range damaged {
+		l.Kept = true
+		r.Record(l)
+	}
+}
+
 // FailHandles makes every later use of the open handles of a file fail with err.
 func (r *Losses) FailHandles(ino fsapi.Ino, err error) {
 	for _, f := range r.fs.handlesOf(ino) {
@@ -69,7 +98,7 @@ func (r *Losses) FailHandles(ino fsapi.Ino, err error) {
 func (r *Losses) takeForSync(ino fsapi.Ino) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	err := r.unsynced[ino]
+	err := cmp.Or(r.unsynced[ino], r.awaited[ino])
 	delete(r.unsynced, ino)
 	if !r.fs.Unsaved.spooled() { // see Loss.Lasting
 		delete(r.damaged, ino)
@@ -93,13 +122,13 @@ func (r *Losses) takeForNewName(ino fsapi.Ino) error {
 	if !d.Lasting {
 		delete(r.damaged, ino)
 	}
-	return d.Err
+	return cmp.Or(d.Err, r.awaited[ino])
 }
 
 func (r *Losses) anyDamaged() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return len(r.damaged) > 0
+	return len(r.damaged)+len(r.awaited) > 0
 }
 
 // emptied follows a truncation to 0 bytes, after which the lost writes would be gone anyway.
@@ -108,6 +137,7 @@ func (r *Losses) emptied(ino fsapi.Ino) {
 	defer r.mu.Unlock()
 	delete(r.unsynced, ino)
 	delete(r.damaged, ino)
+	delete(r.awaited, ino)
 }
 
 // checkWhole fails if a file that is about to get a new name lacks acknowledged writes (D2).
