@@ -15,10 +15,21 @@ import (
 // awaitClose returns when a modified file is durable, or is expected to be within seconds. It waits out an outage until ctx
 // ends. The caller holds no lock.
 func (wb *writeback) awaitClose(ctx context.Context, n *node) error {
-	c, atRisk := wb.noteClose(n)
-	if !atRisk {
-		return nil
+	c, atRisk := wb.stateAtClose(n)
+	if atRisk {
+		if err := wb.admitOrSync(ctx, c); err != nil {
+			return err
+		}
 	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.closedBytes = max(n.closedBytes, c.written) // only now: a concurrent close of n must count these bytes, too
+	return nil
+}
+
+// admitOrSync adds a file to its window, or makes it durable.
+func (wb *writeback) admitOrSync(ctx context.Context, c closedFile) error {
+	n := c.n
 	pol, err := wb.inherited.policyOf(ctx, n)
 	if err != nil {
 		return err
@@ -69,19 +80,18 @@ func (wb *writeback) storeForClose(ctx context.Context, w *closeWindow, n *node,
 	return flushInterruptibly(ctx, wb, n)
 }
 
-// noteClose returns the state of n at a close, and whether a crash could lose any of it.
-func (wb *writeback) noteClose(n *node) (c closedFile, atRisk bool) {
-	n.mu.Lock()
-	c = closedFile{n: n, change: n.in.Change, bytes: min(n.unclosedBytes, n.dirtyBytesLocked()), at: wb.now()}
+// stateAtClose returns the state of n at a close, and whether a crash could lose any of it.
+func (wb *writeback) stateAtClose(n *node) (c closedFile, atRisk bool) {
+	n.mu.RLock()
+	c = closedFile{n: n, change: n.in.Change, written: n.writtenBytes, bytes: min(n.writtenBytes-n.closedBytes, n.dirtyBytesLocked()), at: wb.now()}
 	if c.logBytes = logBytesPerFile; c.bytes <= maxJournaledBytes {
 		c.logBytes += c.bytes
 	}
 	if n.in.Size <= int64(wb.o.MaxInlineBytes) { // it goes into the metadata
 		c.bytes = 0
 	}
-	n.unclosedBytes = 0
 	unlinked, uncommitted, seq := n.in.Nlink == 0, n.hasUncommittedDataLocked(), n.seq
-	n.mu.Unlock()
+	n.mu.RUnlock()
 	return c, !unlinked && (uncommitted || !wb.o.Meta.IsDurable(seq))
 }
 
@@ -123,7 +133,7 @@ func (wb *writeback) testDrives(ctx context.Context, n *node) error {
 	})
 }
 
-// storeClosedFiles stores the files of a window when it is full, or when the flushers have not done so in time: those may all
+// storeClosedFiles stores the files of a window when it fills up, or when the flushers have not done so in time: those may all
 // be waiting for the drives of another policy. It returns when the window is empty.
 func (wb *writeback) storeClosedFiles(w *closeWindow) {
 	for {

@@ -232,3 +232,35 @@ func TestLogInBucketLimitsClosedBytes(t *testing.T) {
 		}
 	})
 }
+
+func TestDuplicatesProveNoDrive(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newCloseRig(t)
+		r.wantsStoredSoon(r.move(1, 2<<20, 0))
+		r.hangDrive()
+		f := r.create("duplicate")
+		r.write(f, noise(1, 2<<20), 0)
+		r.ok(f.Flush(r.ctx, vfs.LockOwner{}))
+		r.ok(f.Close())
+		r.wantsStoredSoon(r.move(1, 2<<20, 0))
+	})
+}
+
+// Two processes share a descriptor.
+func TestSecondCloseWaitsToo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newCloseRig(t)
+		r.hangDrive()
+		r.move(1, 100, 0)
+		f := r.create("shared")
+		r.write(f, noise(9, 2<<20), 0)
+		ctx, cancel := context.WithTimeout(r.ctx, time.Minute)
+		defer cancel()
+		go f.Flush(ctx, vfs.LockOwner{})
+		synctest.Wait()
+		if f.Flush(ctx, vfs.LockOwner{}) == nil {
+			t.Error("the second close has succeeded")
+		}
+		r.ok(f.Close())
+	})
+}

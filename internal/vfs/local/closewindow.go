@@ -16,9 +16,11 @@ const (
 	closeSlack = 2 * time.Second
 	// maxIdleWindows bounds the windows of policies that are no longer written to.
 	maxIdleWindows = 1000
-	// stagedCredit is how many bytes a staging copy proves. It says nothing about the bucket, to which the next segment may go
-	// directly, but small files must be able to share segments.
-	stagedCredit = 1 << 20
+	// bypassCredit is how many bytes a batch proves that has not touched its drives: duplicates, zeros, or a staging copy. The
+	// next one may need them, but small files must be able to share batches.
+	bypassCredit = 1 << 20
+	// maxOverlap is how many concurrent batches are assumed to share the drives' speed, at most.
+	maxOverlap = 4
 	// minLogBytes is how many bytes of closed files a log in a bucket is trusted with before its speed is known.
 	minLogBytes = 256 << 10
 	// logBytesPerFile estimates a file's metadata in the log.
@@ -30,7 +32,7 @@ const (
 // meets it. Safe for concurrent use.
 type closeWindow struct {
 	v     *volume
-	hurry chan struct{} // capacity 1: the window is full, so store its files now
+	hurry chan struct{} // capacity 1: the window is filling up, so store its files now
 
 	mu        sync.Mutex
 	files     []closedFile // oldest first; the first is not stored yet
@@ -44,8 +46,7 @@ type closeWindow struct {
 
 	segmentBytes   recentSum // of batches that wrote segments
 	segmentSeconds recentSum // that those took
-	sparedBytes    recentSum // of large batches that needed no segment, such as duplicates and zeros
-	stagedAt       time.Time // when a segment for a bucket last went to a disk instead
+	bypassedAt     time.Time // see bypassCredit
 
 	// These are used only with Outages.LogInBucket.
 	logBytes recentSum // of the files that were closed since the last closeAfterAll
@@ -58,6 +59,7 @@ type closedFile struct {
 	change   uint64 // its change counter
 	bytes    int64  // written since the previous close, and bound for the drives
 	logBytes int64  // that it may add to the metadata log
+	written  int64  // node.writtenBytes
 	at       time.Time
 }
 
@@ -124,6 +126,9 @@ func (w *closeWindow) admit(c closedFile, journalBytes int64) (step closeStep, w
 	}
 	w.files = append(w.files, c)
 	w.bytes += c.bytes
+	if provenBytes > 0 && w.bytes > journalBytes+provenBytes/2 && w.taken == 0 { // before closes have to wait
+		chans.Wake(w.hurry)
+	}
 	watch, w.watched = !w.watched, true
 	return step, watch
 }
@@ -131,12 +136,12 @@ func (w *closeWindow) admit(c closedFile, journalBytes int64) (step closeStep, w
 // provenBytesLocked returns how much the drives can be expected to store within the span. REQUIRES w.mu.
 func (w *closeWindow) provenBytesLocked(now time.Time) int64 {
 	span := w.span()
-	bytes := 2 * w.sparedBytes.get(now, span) // their speed says nothing about the drives
+	bytes := 0.0
 	if seconds := w.segmentSeconds.get(now, span); seconds > 0 {
 		bytes += w.segmentBytes.get(now, span) / seconds * span.Seconds()
 	}
-	if now.Sub(w.stagedAt) < span {
-		bytes += stagedCredit
+	if now.Sub(w.bypassedAt) < span {
+		bytes += bypassCredit
 	}
 	return int64(bytes)
 }
@@ -197,15 +202,14 @@ func (w *closeWindow) noteStored(f *flushBatch, segments []fsapi.Segment) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now, span := w.v.now(), w.span()
-	switch {
-	case len(segments) == 0:
-		w.sparedBytes.add(float64(f.bytes), now, span)
-	case !slices.ContainsFunc(segments, hasWantedCopy):
-		w.stagedAt = now
-	default:
-		w.segmentBytes.add(float64(f.bytes), now, span)
-		w.segmentSeconds.add(max(now.Sub(f.started), time.Millisecond).Seconds(), now, span)
+	if !slices.ContainsFunc(segments, hasWantedCopy) {
+		w.bypassedAt = now
+		return
 	}
+	took := now.Sub(f.started)
+	uncounted := min(took, now.Sub(w.segmentSeconds.at)) // the rest overlaps the previous batch
+	w.segmentBytes.add(float64(f.bytes), now, span)
+	w.segmentSeconds.add(max(uncounted, took/maxOverlap, time.Millisecond).Seconds(), now, span)
 }
 
 // hasWantedCopy reports whether s has more than a staging copy (blob.Options.StagingCopy).

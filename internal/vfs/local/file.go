@@ -354,7 +354,7 @@ func (wb *writeback) writeLocked(n *node, p []byte, off, end int64, door string,
 		n.data = newDirtyData()
 	}
 	n.data.write(&wb.pages, p, off, end)
-	n.unclosedBytes += int64(len(p))
+	n.writtenBytes += int64(len(p))
 	wb.recordWriteLocked(n, off+int64(len(p)), door, now)
 	if n.streaming || !streamsLocked(n, off, off+int64(len(p)), end) {
 		return false

@@ -35,7 +35,8 @@ type node struct {
 	seq           kv.Seq     // of the transaction that stored in; orders installs
 	committedSize int64      // the size in the metadata
 	storedChange  uint64     // the data of all writes up to this change counter is committed
-	unclosedBytes int64      // written since the last close
+	writtenBytes  int64      // running total
+	closedBytes   int64      // writtenBytes at the last close that succeeded
 	dirtyAttrs    attrMask   // dirty fields of in that no flush has taken yet
 	opens         int32      // handles
 	writers       int32      // handles for writing, and calls that write without one
