@@ -28,15 +28,18 @@ It covers what the kernel still holds for the server's own mounts, and for your 
 
 func (c *flushCmd) Run(g *globals) error {
 	server := g.client()
-	if err := syncMounts(g.ctx, server); err != nil {
-		return err
-	}
-	mountErr := syncRemoteMounts(g.ctx, g)
+	// The server comes first, so that a stuck mount cannot keep everything else from being saved.
 	if _, err := client.Invoke(g.ctx, server, apiv1.Flush, api.Empty{}); err != nil {
 		return err
 	}
-	if mountErr != nil { // only now, so that everything else is saved
-		return mountErr
+	if err := syncMounts(g.ctx, server); err != nil {
+		return err
+	}
+	if err := syncRemoteMounts(g.ctx, g); err != nil {
+		return err
+	}
+	if _, err := client.Invoke(g.ctx, server, apiv1.Flush, api.Empty{}); err != nil { // for what the mounts have sent
+		return err
 	}
 	if !c.Copies {
 		return g.out.done(api.Empty{}, "all that was written is durable")
@@ -78,8 +81,8 @@ func (g *globals) syncBeforeSnapshot() {
 	}
 }
 
-// syncMounts flushes the kernel's dirty pages for the server's mounts on this machine. Only servers before 0.26.0
-// need that.
+// syncMounts flushes the kernel's dirty pages for the server's mounts on this machine. Servers before 0.26.0 do not
+// do that in their flush.
 func syncMounts(ctx context.Context, server *client.Client) error {
 	l, err := client.Invoke(ctx, server, apiv1.ListDoors, api.Empty{})
 	if err != nil {

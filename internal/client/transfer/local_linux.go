@@ -269,7 +269,7 @@ func syncSmallFile(*os.File) error { return nil }
 
 // Sync implements Tree.
 func (l *Local) Sync(context.Context) error {
-	d, err := os.Open(l.root)
+	d, err := os.OpenFile(l.root, os.O_RDONLY|os.O_SYNC, 0) // O_SYNC runs the barrier of a Strake mount, which syncfs(2) misses
 	if err != nil {
 		return l.wrap(err, "sync", "")
 	}

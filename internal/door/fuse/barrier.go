@@ -18,7 +18,7 @@ import (
 
 // Sync is the mount's barrier (D33). It writes back the kernel's dirty and mapped pages, and then calls
 // vfs.FS.Syncfs. It waits out an outage until ctx ends. It returns fsapi.Lost, once, if the FS has refused pages
-// during this or an earlier write-back. It may be called after the mount has ended.
+// since the last call. It may be called after the mount has ended.
 func (s *Server) Sync(ctx context.Context) error { return s.r.barrier(ctx) }
 
 // WriteBack passes the kernel's dirty and mapped pages to the FS, without making them durable. It returns
@@ -27,19 +27,38 @@ func (s *Server) WriteBack(ctx context.Context) error {
 	return s.r.pages.untilStalled(ctx, 2*stallTimeout, s.r.pages.writeBack)
 }
 
-func (r *raw) barrier(ctx context.Context) error {
-	if err := r.makeDurable(ctx); err != nil {
-		return err
-	}
-	return r.pages.takeLoss()
-}
+// SyncForMachine is Sync on behalf of sync(2). That call has no result, so a loss stays for Sync or Unmount to report.
+func (s *Server) SyncForMachine(ctx context.Context) error { return s.r.syncForMachine(ctx) }
 
-// makeDurable is the barrier for a caller that cannot report a loss, and so must not consume it.
-func (r *raw) makeDurable(ctx context.Context) error {
+func (r *raw) barrier(ctx context.Context) error {
 	if err := r.pages.writeBack(ctx); err != nil {
 		return err
 	}
-	return r.fs.Syncfs(ctx)
+	if err := r.syncVolume(ctx); err != nil {
+		return err
+	}
+	return r.lost.take()
+}
+
+func (r *raw) syncForMachine(ctx context.Context) error {
+	pagesErr := r.pages.untilStalled(ctx, stallTimeout, r.pages.writeBack)
+	if r.o.Shared && r.changes.Load() == r.synced.Load() { // an idle mount must not wait for its server
+		return pagesErr
+	}
+	err := r.syncVolume(ctx)        // closed files are worth saving even if an open one is stuck
+	if errors.Is(err, fsapi.Lost) { // the FS reports it only once
+		r.lost.keep(err)
+	}
+	return errors.Join(pagesErr, err)
+}
+
+func (r *raw) syncVolume(ctx context.Context) error {
+	changes := r.changes.Load()
+	if err := r.fs.Syncfs(ctx); err != nil {
+		return err
+	}
+	r.synced.Store(changes)
+	return nil
 }
 
 // machineSyncTimeout bounds how long sync(2) waits for this process. A shutdown and a suspend call it too, perhaps
@@ -72,7 +91,7 @@ func (r *raw) SyncFs(cancel <-chan struct{}, h *fuse.InHeader) fuse.Status {
 	if strings.HasPrefix(procFile(h.Pid, "syscall"), strconv.Itoa(unix.SYS_SYNCFS)+" ") {
 		return r.serveBarrier(cancel, h)
 	}
-	err := serveMachineSync(r.makeDurable)
+	err := serveMachineSync(r.syncForMachine)
 	if err != nil {
 		r.log.Warn(machineSyncFailed, "dir", r.o.Dir, "err", err)
 	}
@@ -85,23 +104,32 @@ func (r *raw) serveBarrier(cancel <-chan struct{}, h *fuse.InHeader) fuse.Status
 	return r.status("syncfs", h, r.barrier(ctx))
 }
 
-// asksForBarrier reports whether an OPENDIR is of the top directory, and either has O_SYNC or comes from 'sync DIR' or
-// 'sync -f DIR'.
+// asksForBarrier reports whether an OPENDIR has O_SYNC, or comes from 'sync DIR' or 'sync -f DIR' for the top
+// directory.
 //
 // The barrier cannot run at the call that follows. Most kernels do not pass syncfs(2) on. During FSYNCDIR the kernel
 // keeps the directory locked, and SQLite sends one for each transaction, which must not wait for unrelated files.
 func asksForBarrier(in *fuse.OpenIn) bool {
-	if ino(&in.InHeader) != fsapi.RootIno {
+	switch lists := in.Flags&unix.O_DIRECTORY != 0; {
+	case in.Flags&unix.O_SYNC == unix.O_SYNC:
+		return true
+	case lists || ino(&in.InHeader) != fsapi.RootIno:
 		return false
+	case in.Pid == 0: // outside this PID namespace, only its flags tell GNU sync from a database
+		return in.Flags&unix.O_NONBLOCK != 0
 	}
-	lists := in.Flags&unix.O_DIRECTORY != 0
-	return in.Flags&unix.O_SYNC == unix.O_SYNC || !lists && procFile(in.Pid, "comm") == "sync\n"
+	return procFile(in.Pid, "comm") == "sync\n"
 }
 
 // writeBackBeforeAbort saves the dirty pages that an abort would drop. It returns fsapi.Lost if some may remain.
 func (s *Server) writeBackBeforeAbort() error {
 	pages := &s.r.pages
 	err := pages.untilStalled(context.Background(), stallTimeout, pages.writeBack)
+	mustWait := s.r.o.AwaitPages != nil && s.r.o.AwaitPages()
+	for err != nil && mustWait && pages.writing.Load() > 0 {
+		s.r.log.Warn("waiting for storage, to save the changes of open files", "dir", s.r.o.Dir)
+		err = pages.untilStalled(context.Background(), stallTimeout, pages.writeBack)
+	}
 	if errors.Is(err, fsapi.TimedOut) {
 		// The helper needs the FS even to open a clean file. An invalidation needs it only for dirty pages.
 		err = pages.untilStalled(context.Background(), stallTimeout, pages.invalidateAll)

@@ -147,11 +147,55 @@ func TestBarrierReportsRefusedPages(t *testing.T) {
 	fs.onWrite = func(context.Context) error { return fsapi.Errorf(fsapi.NoSpace, "full") }
 	s := mountFS(t, fs, nil)
 	startMapper(t, s.Dir()+"/f")
-	must(t, s.WriteBack(t.Context())) // a snapshot must not consume the error
+	must(t, os.WriteFile(s.Dir()+"/good", nil, 0o600))
+	must(t, s.SyncForMachine(t.Context())) // it must not consume the error
+	if err := os.Rename(s.Dir()+"/f", s.Dir()+"/good"); !errors.Is(err, unix.ENOSPC) {
+		t.Errorf("a rename over a good file: %v", err)
+	}
 	if err := s.Sync(t.Context()); !errors.Is(err, fsapi.Lost) {
 		t.Errorf("Sync: %v", err)
 	}
 	must(t, s.Sync(t.Context()))
+}
+
+// losingFS reports a loss at its first Syncfs.
+type losingFS struct {
+	vfs.FS
+	calls atomic.Int32
+}
+
+func (fs *losingFS) Syncfs(context.Context) error {
+	if fs.calls.Add(1) == 1 {
+		return fsapi.Errorf(fsapi.Lost, "lost")
+	}
+	return nil
+}
+
+func TestSyncForMachine(t *testing.T) {
+	s := mountFS(t, &losingFS{FS: model.New(model.Options{})}, func(o *Options) { o.Shared = true })
+	must(t, s.SyncForMachine(t.Context())) // an idle mount does not call its server
+	must(t, os.Mkdir(s.Dir()+"/d", 0o755))
+	for _, sync := range []func(context.Context) error{s.SyncForMachine, s.Sync} {
+		if err := sync(t.Context()); !errors.Is(err, fsapi.Lost) {
+			t.Errorf("the loss is not reported: %v", err)
+		}
+	}
+}
+
+func TestStopWaitsForPages(t *testing.T) {
+	harness.NightlyOnly(t)
+	fs := newWatchedFS()
+	outage, cancel := context.WithTimeout(t.Context(), 3*stallTimeout)
+	defer cancel()
+	fs.onWrite = func(context.Context) error { <-outage.Done(); return nil }
+	s := mountFS(t, fs, func(o *Options) { o.AwaitPages = func() bool { return true } })
+	startMapper(t, s.Dir()+"/f")
+	grace, end := context.WithCancel(t.Context())
+	end()
+	must(t, s.Unmount(grace))
+	if n := fs.written.Load(); n < mappedBytes {
+		t.Errorf("%d of %d bytes were written", n, mappedBytes)
+	}
 }
 
 func TestSyncCommand(t *testing.T) {

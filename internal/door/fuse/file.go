@@ -76,6 +76,7 @@ func (r *raw) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.S
 		r.noteOpened(handle)
 	}
 	if truncates {
+		r.lost.takeFile(handle.ino) // the damaged content is gone
 		err = r.afterWrite(h, handle, in.Mode&fuse.OPEN_KILL_SUIDGID != 0)
 	}
 	if stale {
@@ -222,6 +223,10 @@ func (r *raw) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint
 	}
 	file := f.file
 	cached := in.WriteFlags&fuse.WRITE_CACHE != 0
+	if cached {
+		r.pages.beginWrite()
+		defer r.pages.endWrite()
+	}
 	appending := in.Flags&syscall.O_APPEND != 0 && !cached
 	if appending {
 		var err error
@@ -233,8 +238,8 @@ func (r *raw) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint
 	defer ctx.end()
 	n, err := file.WriteAt(ctx, data, int64(in.Offset))
 	err = cmp.Or(err, r.afterWrite(&in.InHeader, f, in.WriteFlags&fuse.WRITE_KILL_SUIDGID != 0))
-	if cached {
-		r.pages.noteWrite(f.ino, err)
+	if cached && err != nil {
+		r.noteLostPages(f.ino, errno(err))
 	}
 	if n < len(data) { // the kernel's pages have bytes that the file does not
 		r.inval.changed(fsapi.Change{Kind: fsapi.ChangeContent, Ino: f.ino, Off: int64(in.Offset), Len: int64(len(data))})
@@ -349,15 +354,23 @@ func (r *raw) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 		return fuse.EBADF
 	}
 	dataOnly := in.FsyncFlags&fsyncDataOnly != 0
-	return r.publishStatus("fsync", &in.InHeader, 0, f.handles(func(v vfs.File) error {
+	st := r.publishStatus("fsync", &in.InHeader, 0, f.handles(func(v vfs.File) error {
 		err := v.Sync(r.interruptible(cancel, &in.InHeader), dataOnly)
 		if retry(err, in.Pid) {
 			ctx := killable(r, cancel, &in.InHeader)
 			defer ctx.end()
 			err = v.Sync(ctx, dataOnly)
 		}
+		if fsapi.KindOf(err) == fsapi.Lost { // Samba syncs before it closes, and checks only the close
+			f.pageErrno.Store(int32(syscall.EIO))
+		}
 		return err
 	}))
+	if !st.Ok() {
+		return st
+	}
+	f.pageErrno.Store(0) // an earlier fsync has reported it, and the program has gone on
+	return r.lost.takeFile(f.ino)
 }
 
 // Release implements fuse.RawFileSystem.

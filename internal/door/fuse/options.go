@@ -54,6 +54,12 @@ type Options struct {
 	// Watched reports whether calls are being observed. Only then do their contexts carry a vfs.Caller. It may
 	// be nil.
 	Watched func() bool
+	// AwaitPages reports whether Unmount must wait without limit for dirty pages that the FS cannot accept yet. It may
+	// be nil.
+	AwaitPages func() bool
+	// SyncHooked means that HookSync serves sync(2). The mount then does not ask for FUSE_SYNCFS: it can have no request
+	// timeout, so a stopped process would block sync(2) until it continues.
+	SyncHooked bool
 
 	// These are the timeouts of the kernel's caches of entries, attributes and negative entries. The default is
 	// 5 minutes. A negative value disables the cache.

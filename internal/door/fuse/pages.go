@@ -36,9 +36,8 @@ type pageWriter struct {
 	helper  atomic.Uint32 // its process ID; 0: none
 	aliases sync.Map      // name to fsapi.Ino
 
-	progress atomic.Uint64         // counts written requests and finished files
-	refusal  atomic.Pointer[error] // of the latest write of pages that failed
-	loss     atomic.Pointer[error] // not yet reported by takeLoss
+	progress atomic.Uint64 // counts written requests and finished files
+	writing  atomic.Int64  // WRITE requests of cached pages that are being served
 
 	device sync.RWMutex // held shared during an invalidation
 	closed bool         // the descriptor of /dev/fuse must not be used; guarded by device
@@ -94,17 +93,12 @@ func (p *pageWriter) invalidateAll(ctx context.Context) error {
 	return p.await(ctx, func() { p.invalidate(ctx, p.candidates()) })
 }
 
-// await runs a step that may block in the kernel, and waits for it until ctx ends. It records the loss of pages that
-// the FS refuses meanwhile.
+// await runs a step that may block in the kernel, and waits for it until ctx ends.
 func (p *pageWriter) await(ctx context.Context, step func()) error {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		before := p.refusal.Load()
 		step()
-		if latest := p.refusal.Load(); latest != before {
-			p.loss.Store(latest)
-		}
 	}()
 	select {
 	case <-done:
@@ -190,7 +184,7 @@ func (p *pageWriter) fsyncInHelper(ctx context.Context, inos []fsapi.Ino) (misse
 // fsyncFailed records an error of the helper's fsync. The kernel now counts it as reported, and would let the
 // writer's close(2) succeed, so the handles keep it for FLUSH.
 func (p *pageWriter) fsyncFailed(i fsapi.Ino, cause syscall.Errno) {
-	p.loss.Store(p.lossOf(i, cause))
+	p.r.noteLostPages(i, fuse.Status(cause))
 	p.r.files.each(func(_ uint64, f *fileHandle) {
 		if f.ino == i && f.mayDirtyPages() {
 			f.pageErrno.Store(int32(cause))
@@ -226,25 +220,12 @@ func (p *pageWriter) close() {
 	p.closed = true
 }
 
-// noteWrite records the result of a WRITE of cached pages.
-func (p *pageWriter) noteWrite(i fsapi.Ino, err error) {
+// beginWrite and endWrite bracket a WRITE of cached pages.
+func (p *pageWriter) beginWrite() { p.writing.Add(1) }
+
+func (p *pageWriter) endWrite() {
 	p.progress.Add(1)
-	if err != nil {
-		p.refusal.Store(p.lossOf(i, err))
-	}
-}
-
-func (p *pageWriter) lossOf(i fsapi.Ino, cause error) *error {
-	return new(error(fsapi.Errorf(fsapi.Lost, "changes of an open file in %s were not stored (%v): 'find %[1]s -inum %[3]d' names the file",
-		p.r.o.Dir, cause, i.Serial())))
-}
-
-// takeLoss returns and resets the latest loss that a write-back has met.
-func (p *pageWriter) takeLoss() error {
-	if loss := p.loss.Swap(nil); loss != nil {
-		return *loss
-	}
-	return nil
+	p.writing.Add(-1)
 }
 
 // fromHelper reports whether the helper made a request.

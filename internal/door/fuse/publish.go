@@ -39,6 +39,7 @@ func (r *raw) joinCaches() (leave func()) {
 // publish waits until the other mounts reflect this mount's changes. During the wait the kernel holds the lock
 // of the request's inode, and that of alsoLocked unless it is 0.
 func (r *raw) publish(h *fuse.InHeader, alsoLocked fsapi.Ino) {
+	r.changes.Add(1)
 	if r.caches == nil || r.caches.Len() < 2 {
 		return
 	}

@@ -26,6 +26,7 @@ type raw struct {
 	dirs     table[dirHandle]
 	inval    *invalidator
 	pages    pageWriter
+	lost     lostPages
 	folded   *foldedNames
 	plain    *plain.Cache // nil if passthrough is disabled
 	versions cachedVersions
@@ -36,6 +37,9 @@ type raw struct {
 	writeback  bool          // whether the kernel buffers dirty pages; set before the first request
 	dev        atomic.Uint64 // st_dev of the mount; 0: not known yet
 	caches     *vfs.Caches   // of all mounts of the volume in this process; nil: not known
+
+	changes atomic.Uint64 // counts the changes through this mount, after each is made
+	synced  atomic.Uint64 // a value of changes that a Syncfs has covered
 
 	scanning      sync.Mutex // held by syncWritable; taken before a sizeLock
 	selfTruncates sync.Map   // thread id (uint32) to *selfTruncate

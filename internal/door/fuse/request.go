@@ -61,6 +61,7 @@ type killableCtx struct {
 	interrupted     <-chan struct{}
 	pid             uint32
 	closing         bool // the call is close(2), which abandonsClose also ends
+	blindPolls      int  // polls since the INTERRUPT of a caller without a pid; used by poll only
 
 	mu    sync.Mutex
 	done  chan struct{} // nil until Done is called; guarded by mu
@@ -93,7 +94,7 @@ func (c *killableCtx) Err() error {
 }
 
 func (c *killableCtx) poll() {
-	over := c.Context.Err() != nil || chans.IsClosed(c.interrupted) && Dying(c.pid) || c.closing && abandonsClose(c.pid)
+	over := c.Context.Err() != nil || chans.IsClosed(c.interrupted) && Dying(c.pid) || c.closing && c.closeAbandoned()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
@@ -103,6 +104,18 @@ func (c *killableCtx) poll() {
 	default:
 		c.timer.Reset(killPoll)
 	}
+}
+
+// closeAbandoned is abandonsClose for any caller. The signals of one outside this PID namespace cannot be read, so
+// any signal ends its wait, but only if that lasts long enough to be an outage.
+func (c *killableCtx) closeAbandoned() bool {
+	if c.pid != 0 {
+		return abandonsClose(c.pid)
+	}
+	if chans.IsClosed(c.interrupted) {
+		c.blindPolls++
+	}
+	return time.Duration(c.blindPolls)*killPoll > 10*time.Second
 }
 
 func (c *killableCtx) end() {

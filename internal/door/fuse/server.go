@@ -57,7 +57,7 @@ func (o *Options) capabilities() uint64 {
 	if o.PlainCache > 0 {
 		c |= fuse.CAP_PASSTHROUGH
 	}
-	if machineSyncEnabled() && !o.ReadOnly {
+	if machineSyncEnabled() && !o.ReadOnly && !o.SyncHooked {
 		c |= fuseconn.CapSyncfs
 	}
 	return c
@@ -237,7 +237,7 @@ func (s *Server) Unmount(ctx context.Context) error {
 	if !ended {
 		stalled = s.writeBackBeforeAbort()
 	}
-	refused := s.r.pages.takeLoss() // before the abort, which also fails a helper that waits for a clean file
+	refused := s.r.lost.take() // before the abort, which also fails a helper that waits for a clean file
 	if !ended {
 		if err := s.abort(); err != nil {
 			return errors.Join(stalled, refused, err)

@@ -60,6 +60,7 @@ func (r *raw) noteOpened(f *fileHandle) {
 // afterWrite must end every request that may have changed a file's content. It clears the remaining set-ID bits
 // if the caller is unprivileged, that is, lacks CAP_FSETID, and invalidates a cached mode that may have them.
 func (r *raw) afterWrite(h *fuse.InHeader, f *fileHandle, unprivileged bool) error {
+	r.changes.Add(1)
 	stale := f.setID.Load() && f.setID.Swap(false)
 	var err error
 	if unprivileged && (stale || f.cred.Uid == 0) {

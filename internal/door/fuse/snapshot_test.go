@@ -278,6 +278,9 @@ func TestRetentionAndMappings(t *testing.T) {
 		t.Errorf("msync: %v, want EPERM", err)
 	}
 	must(t, unix.Munmap(mapped))
+	if err := s.Sync(t.Context()); !errors.Is(err, fsapi.Lost) {
+		t.Errorf("the barrier hides the refused page: %v", err)
+	}
 	settle(t, s)
 	got := make([]byte, 4)
 	if _, err := open.ReadAt(got, 0); err != nil || string(got) != "kept" {

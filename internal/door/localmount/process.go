@@ -1,11 +1,9 @@
 package localmount
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"sync"
 	"time"
@@ -19,7 +17,6 @@ var process registry
 
 // registry lists mounts from Mount until Unmount. It is safe for concurrent use.
 type registry struct {
-	hook   sync.Once
 	mu     sync.Mutex
 	mounts []*registered // guarded by mu
 }
@@ -31,7 +28,6 @@ type registered struct {
 }
 
 func (r *registry) add(s Server, o *Options) *registered {
-	r.hook.Do(func() { hookSync(r.serveMachineSync, cmp.Or(o.Log, slog.Default())) })
 	m := &registered{s, o}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -79,15 +75,6 @@ func (r *registry) each(step func(*registered) error) error {
 func (m *registered) outlivedVolume(err error) bool {
 	gone := errors.Is(err, fsapi.Closed) || errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Stale)
 	return gone && !m.Attached()
-}
-
-// serveMachineSync is the barrier for sync(2). That call has no result, so it must leave a loss for Server.Sync to report.
-func (r *registry) serveMachineSync(ctx context.Context) error {
-	return r.each(func(m *registered) error {
-		pagesErr := m.WriteBack(ctx)
-		syncErr := m.o.FS.Syncfs(ctx) // closed files are worth saving even if an open one is stuck
-		return errors.Join(pagesErr, syncErr)
-	})
 }
 
 // SyncAll calls Server.Sync for all mounts of this process.

@@ -1,14 +1,17 @@
 package localmount
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
+	"sync"
 
 	"github.com/strakefs/strake/internal/door/fuse"
 	"github.com/strakefs/strake/internal/vfs/remote"
 )
 
 func mount(o *Options) (Server, error) {
+	o.SyncHooked = hook.install(cmp.Or(o.Log, slog.Default()))
 	s, err := fuse.Mount(o.Options)
 	if err != nil {
 		return nil, err
@@ -18,10 +21,27 @@ func mount(o *Options) (Server, error) {
 
 func prepare(dir string) error { return fuse.Prepare(dir) }
 
-func hookSync(barrier func(context.Context) error, log *slog.Logger) {
-	if err := fuse.HookSync(barrier, log); err != nil {
-		log.Debug("plain sync may not wait for the mounts: use 'sync DIR' or 'strake flush'", "why", err)
-	}
+// hook is the sync hook of this process.
+var hook syncHook
+
+type syncHook struct {
+	once  sync.Once
+	works bool
+}
+
+// install lets sync(2) reach all mounts of this process, and reports whether it does.
+func (h *syncHook) install(log *slog.Logger) bool {
+	h.once.Do(func() {
+		err := fuse.HookSync(syncForMachine, log)
+		if h.works = err == nil; !h.works {
+			log.Debug("plain sync may not wait for the mounts: use 'sync DIR' or 'strake flush'", "why", err)
+		}
+	})
+	return h.works
+}
+
+func syncForMachine(ctx context.Context) error {
+	return process.each(func(m *registered) error { return m.Server.(*fuse.Server).SyncForMachine(ctx) })
 }
 
 // Suit sets the options of a session that depend on how it is mounted.

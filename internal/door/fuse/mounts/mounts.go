@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
@@ -75,6 +76,7 @@ type Table struct {
 	detached    []Mount
 	made        int // number of mounts ever made; guarded by mu
 	interrupted []Request
+	stopping    atomic.Bool // Shutdown was called; a stop waits for storage without limit (D33)
 }
 
 // New makes an empty table.
@@ -152,7 +154,7 @@ func (m *Table) Mount(req Request) (Mount, error) {
 	o := fuse.Options{
 		FS: fs, Dir: dir, Door: m.doorLocked(dir), AllowOther: req.AllowOther, Writeback: c.Writeback, AsyncDirect: c.AsyncDirect,
 		EntryTimeout: cmp.Or(c.EntryTimeout, -1), AttrTimeout: cmp.Or(c.AttrTimeout, -1), ReadAhead: int64(c.ReadAhead), Log: m.o.Log,
-		Watched: m.o.Watched, PlainDir: m.o.DataDir, Scale: m.o.Config.Scale(),
+		Watched: m.o.Watched, PlainDir: m.o.DataDir, Scale: m.o.Config.Scale(), AwaitPages: m.stopping.Load,
 	}
 	if name != m.o.Config.Volume.Name {
 		// Programs distinguish file systems by their source, as Samba does for its file IDs.
@@ -257,6 +259,7 @@ func (m *Table) Serving() []string {
 
 // Shutdown unmounts everything. The caller must then flush the volumes.
 func (m *Table) Shutdown(ctx context.Context) error {
+	m.stopping.Store(true)
 	var errs []error
 	for _, o := range m.List() {
 		if m.o.Restarting() && o.server.Attached() {
