@@ -34,12 +34,12 @@ func (m *remoteMount) awaitUnmount(ctx context.Context) (force bool) {
 
 // unmount unmounts, and waits for the server to save everything. ctx ends when the process must stop.
 func (m *remoteMount) unmount(ctx context.Context, again <-chan struct{}, force bool) error {
-	patience, giveUp := context.WithCancel(context.Background())
+	waiting, giveUp := context.WithCancel(context.Background())
 	defer giveUp()
 	saved := make(chan error, 1)
 	go func() {
-		m.syncIfInUse(patience)
-		saved <- m.detachAndClose(patience)
+		m.syncIfInUse(waiting)
+		saved <- m.detachAndClose(waiting)
 	}()
 	for began, forced := time.Now(), m.o.Force; ; {
 		limit := stopWait
@@ -76,8 +76,8 @@ func (m *remoteMount) syncIfInUse(ctx context.Context) {
 }
 
 // detachAndClose ends the kernel's mount, which writes its pages back, and then the session. Programs that use the mount
-// get the same grace as requests to a stopping server. After patience has ended, a connected server still gets forceWait.
-func (m *remoteMount) detachAndClose(patience context.Context) error {
+// get the same grace as requests to a stopping server. After waiting has ended, a connected server still gets forceWait.
+func (m *remoteMount) detachAndClose(waiting context.Context) error {
 	busy, cancel := context.WithTimeout(context.Background(), stream.ShutdownGrace)
 	defer cancel()
 	unmountErr := m.server.Unmount(busy)
@@ -87,14 +87,14 @@ func (m *remoteMount) detachAndClose(patience context.Context) error {
 	m.syncs.Unlock()
 	saving, stop := context.WithCancel(context.Background())
 	defer stop()
-	defer context.AfterFunc(patience, func() {
+	defer context.AfterFunc(waiting, func() {
 		if m.fs.Session().Presence.Connected() {
 			time.AfterFunc(forceWait, stop)
 		} else {
 			stop()
 		}
 	})()
-	orphansErr := m.orphans.flush(patience)
+	orphansErr := m.orphans.flush(waiting)
 	closeErr := m.fs.Close(saving)
 	if lost := m.lost.Load(); lost != nil && closeErr == nil {
 		closeErr = *lost
