@@ -30,6 +30,7 @@ func isolate(t *testing.T) bool {
 		harness.Missing(t, fmt.Sprintf("namespaces: %s", out))
 	}
 	const prepare = `set -e; ip link set lo up; cp -a /etc "$0/etc"; mount --bind "$0/etc" /etc
+		umount -a -l -c -t fuse.strake || true # those of other tests may hang, and smbd calls statfs on every mount
 		for d in /run /var/lib/samba /var/cache/samba /var/log; do mount -t tmpfs -o mode=755 none $d; done
 		mkdir /run/samba /var/lib/samba/private /var/log/samba; exec "$@"`
 	cmd := exec.CommandContext(t.Context(), "unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc",
