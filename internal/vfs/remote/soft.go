@@ -89,7 +89,7 @@ func (p *Presence) comeBackLocked() {
 // only the wait for it ends when a mount goes away, or its caller is killed.
 func (p *Presence) releaseAtServer(ctx context.Context, call func(context.Context) error) error {
 	fs := p.fs
-	if !fs.Unsaved.spooled() {
+	if !fs.Unsaved.spooled() && ctx.Err() == nil {
 		return call(ctx)
 	}
 	result := make(chan error, 1)
