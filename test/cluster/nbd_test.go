@@ -141,7 +141,15 @@ func TestQEMUFollowsFailures(t *testing.T) {
 	}
 	// The node that was cut off must not deliver its old writes later as a conflict copy.
 	leader := n.voters(3, all...)
-	leader.serving(all...)
+	for _, m := range all {
+		n.until(m.host+" serves disks", func() string {
+			read := client.outside(t.Context(), "qemu-io", "-r", "-f", "raw", "-c", "read -P 8 8M 4k", "nbd://"+m.address+"/session")
+			if out, err := read.CombinedOutput(); err != nil {
+				return fmt.Sprint(err, string(out))
+			}
+			return ""
+		})
+	}
 	if disks := told[api.Devices](leader, "nbd", "list").Devices; len(disks) != 3 {
 		t.Errorf("the disks are %+v", disks)
 	}

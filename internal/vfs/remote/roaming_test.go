@@ -252,7 +252,12 @@ func TestLateWrite(t *testing.T) {
 					go func() { late <- first.write("old") }()
 					synctest.Wait()
 					second := connect(b)
-					r.ok(errors.Join(second.write("old"), second.write("new"), second.flush()))
+					r.ok(errors.Join(second.write("old"), second.write("new")))
+					// An NBD client does not repeat "one", which may have ended with the node's session.
+					if door == "nbd" && outage > session.LockLease && second.flush() == nil {
+						t.Error("the flush hides that a write may be lost")
+					}
+					r.ok(second.flush())
 					<-back
 					if err := <-late; (err == nil) != (outage < session.LockLease) {
 						t.Errorf("the late write: %v", err)
