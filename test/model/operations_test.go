@@ -181,7 +181,6 @@ var operations = []operation{
 
 	{name: "upgrade", run: upgrade},
 	{name: "restart", feature: "crashes", weight: 2, draw: drawNode("kill", "kill", "stop"), run: restart},
-	{name: "late-client", feature: "crashes", weight: 1, door: isRemoteMount, draw: drawHow("kill", "kill", "look"), run: lateClient},
 	{name: "failover", stores: []string{cluster}, run: failover},
 	{name: "destroy", feature: "losses", weight: 2, stores: withDrives, draw: drawLoss, run: destroy},
 	{name: "lose-machine", feature: "losses", weight: 1, stores: []string{single, small, cloud, bucket}, run: loseMachine},
@@ -194,6 +193,7 @@ var operations = []operation{
 	{name: "clone-machine", feature: "rollbacks", weight: 1, stores: withDrives, draw: drawNode(""), run: cloneMachine},
 
 	{name: "clock-jump", feature: faults, weight: 4, draw: drawClockJump, run: clockJump},
+	{name: "late-client", feature: faults, weight: 3, door: isRemoteMount, draw: drawHow("kill", "kill", "look"), run: lateClient},
 	{name: "damage", feature: faults, weight: 8, stores: withDrives, draw: drawDamage, run: damageFile},
 
 	{name: "outage", feature: "disasters", weight: 1, stores: withDrives, door: canStore, draw: drawOutage, run: outage},
