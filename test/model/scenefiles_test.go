@@ -99,7 +99,7 @@ func move(w *world, s step) error {
 	sc, by := w.scene, w.actor(s)
 	n, old := sc.at(s.path), sc.at(s.to)
 	if n == nil || sc.fixed(s.path) || sc.fixed(s.to) || !sc.at(path.Dir(s.to)).isDir() || below(s.to, s.path) ||
-		old != nil && (old == n || old.isDir() || n.isDir()) || s.door == "webdav" && sc.isLocked(old) || // as in save
+		old != nil && (old == n || old.isDir() || n.isDir()) || s.door == "webdav" && (sc.isLocked(old) || sc.hasLocks(s.path)) || // as in save
 		below(s.path, docsDir) != below(s.to, docsDir) || below(s.path, docsDir) && s.door == ownMount {
 		return errSkip
 	}
@@ -162,6 +162,7 @@ func deletePath(w *world, s step) error {
 	sc, by := w.scene, w.actor(s)
 	n, dir := sc.at(s.path), sc.at(path.Dir(s.path))
 	if n == nil || sc.fixed(s.path) || below(s.path, docsDir) && (n.isDir() || s.door == ownMount) ||
+		s.door == "webdav" && sc.hasLocks(s.path) || // as in save
 		s.door == "s3" && (n.isDir() || len(dir.entries) == 1 && !sc.isShared(dir)) { // S3 removes other directories with their last object
 		return errSkip
 	}
@@ -270,6 +271,11 @@ func holdLock(w *world, s step) error {
 		return violated("locks", "nobody has the lock, but it is refused: %v", err)
 	}
 	return nil
+}
+
+// hasLocks reports whether a computer has locked a file at or below p.
+func (sc *scene) hasLocks(p string) bool {
+	return slices.ContainsFunc(sc.tree(p), func(name string) bool { return sc.isLocked(sc.at(name)) })
 }
 
 func (sc *scene) isLocked(n *inode) bool {
