@@ -403,7 +403,16 @@ func attached(dir string) bool { return mount.Running(dir) }
 
 // detach unmounts a directory that attach has mounted. It returns fsapi.NotExist for any other directory.
 func detach(g *globals, dir string, force bool) error {
+	slow := time.AfterFunc(10*time.Second, func() {
+		if !force {
+			fmt.Fprintln(os.Stderr, "strake: waiting for the server to save what was written. --force ends the wait, and 'strake spool' names the files")
+		}
+	})
 	final, err := g.spoolPlaces().Unmount(g.ctx, dir, force)
+	slow.Stop()
+	if errors.Is(err, fsapi.Lost) {
+		err = fmt.Errorf("%s is unmounted, but %w", dir, err)
+	}
 	printConflicts(onTerminal(os.Stderr), dir, &final.Changes)
 	return err
 }

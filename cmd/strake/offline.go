@@ -55,6 +55,9 @@ func printUnsent(w io.Writer, dir string, s *api.OfflineStatus, refused bool) bo
 	for _, name := range s.UnsentPaths {
 		inert.Fprintf(w, "  unsent: %q\n", filepath.Join(dir, name))
 	}
+	if more := s.UnsentFiles - len(s.UnsentPaths); more > 0 && len(s.UnsentPaths) > 0 {
+		fmt.Fprintf(w, "  and %d more\n", more)
+	}
 	if s.DiskError != "" {
 		inert.Fprintf(w, "free some space before you log out: %s\n", s.DiskError)
 	}

@@ -279,6 +279,9 @@ func (fs *FS) removeName(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name
 	}
 	if lookupErr == nil {
 		fs.locations.unlinked(&old)
+		if old.Nlink == 1 {
+			fs.spool.noteUnlinked(&old)
+		}
 		fs.cache.dropContent(old.Ino)
 	}
 	fs.cache.markDirty(dir)

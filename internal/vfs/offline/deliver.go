@@ -109,6 +109,9 @@ func (s *spool) nextBatch(tried map[*batch]bool) (b, snapshot *batch) {
 	defer s.mu.Unlock()
 	for _, b := range s.batches {
 		if !tried[b] {
+			for _, e := range b.Entries { // no replay reads them now
+				e.Deleted = e.Deleted || e.unlinked
+			}
 			return b, &batch{At: b.At, Entries: slices.Clone(b.Entries)}
 		}
 	}

@@ -41,7 +41,7 @@ type entry struct {
 	Shared     bool
 	Unfinished bool
 	OldName    *vfs.HardLink // stored instead of Names before release 0.26.0
-	Deleted    bool          // the mount has seen it deleted, so it does not come back as a conflict copy
+	Deleted    bool          // the mount has seen it deleted, so it does not come back as a conflict copy; see spool.nextBatch
 
 	Mode, Uid, Gid          uint32
 	HasMode, HasUid, HasGid bool      // gob would not store a pointer to 0
@@ -58,10 +58,11 @@ type entry struct {
 
 	Begun bool // a delivery may have changed the file in place; guarded by spool.mu
 
-	writes  writes
-	adopted bool  // from this process's session, which may have handles of the file
-	err     error // of the last attempt to deliver it; guarded by spool.mu
-	tried   bool  // nobody has asked for it since then; guarded by spool.mu
+	writes   writes
+	adopted  bool  // from this process's session, which may have handles of the file
+	err      error // of the last attempt to deliver it; guarded by spool.mu
+	unlinked bool  // by a program of this mount, since the entry was made; guarded by spool.mu
+	tried    bool  // nobody has asked for it since then; guarded by spool.mu
 }
 
 // anchor is the nearest directory above a deferred name that the server has. With it, new files follow a folder that

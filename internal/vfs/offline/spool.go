@@ -129,7 +129,7 @@ func (s *spool) Delays() <-chan struct{} {
 	return s.progress.Next()
 }
 
-// Deliver implements remote.Spool. It has a failed delivery tried again, and returns fsapi.TimedOut if that fails too.
+// Deliver implements remote.Spool. It has a failed delivery tried again, and fails if that does.
 // Every use of a file's content calls it first: a read would miss the writes, and the replay would follow a newer one.
 func (s *spool) Deliver(ctx context.Context, ino fsapi.Ino) error {
 	for retry := true; s.Pending(); retry = false {
@@ -164,9 +164,27 @@ func (s *spool) outstanding(ino fsapi.Ino, retry bool) (progress <-chan struct{}
 		}
 	}
 	if failed != nil {
-		return nil, fsapi.Errorf(fsapi.TimedOut, "earlier changes are only on this computer so far: %s", failed.Error())
+		kind := fsapi.KindOf(failed)
+		if kind != fsapi.Quota && kind != fsapi.NoSpace { // others would seem to be about the present call
+			kind = fsapi.TimedOut
+		}
+		return nil, fsapi.Errorf(kind, "earlier changes are only on this computer so far: %s", failed.Error())
 	}
 	return progress, nil
+}
+
+// noteUnlinked follows a program's removal of a file's last name. Its undelivered writes must not bring it back.
+func (s *spool) noteUnlinked(a *fsapi.Attr) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, b := range s.batches {
+		for _, e := range b.Entries {
+			if e.Ino == a.Ino && e.Btime.Equal(a.Btime) && !e.renames() {
+				e.unlinked = true
+				chans.Wake(s.sendSoon)
+			}
+		}
+	}
 }
 
 // checkLimit fails if the spool is full and cannot be delivered.

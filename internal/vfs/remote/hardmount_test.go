@@ -152,7 +152,7 @@ func TestLateWritesUnderLostLock(t *testing.T) {
 		"the locked file":      {"/f", stranger, "", true},
 		"another file":         {"/lock", holder, "", true},
 		"another program":      {"/lock", stranger, "", false},
-		"unlocked in time":     {"/f", holder, "before", false},
+		"unlocked in time":     {"/lock", holder, "before", false},
 		"closed in the outage": {"/f", holder, "during", true},
 	} {
 		withHardMount(t, name, func(l *laptop) {
@@ -179,6 +179,9 @@ func TestLateWritesUnderLostLock(t *testing.T) {
 				synctest.Wait()
 			}
 			l.loseSession()
+			if c.unlock == "before" { // the next holder must not depend on this mount's return
+				l.has(map[string]string{"/lock": "", "/f": "old new"})
+			}
 			l.comeHome()
 			if !c.diverted {
 				l.has(map[string]string{"/lock": "", "/f": "old new"})

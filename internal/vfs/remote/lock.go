@@ -3,6 +3,7 @@ package remote
 import (
 	"cmp"
 	"context"
+	"math"
 	"slices"
 
 	"github.com/strakefs/strake/internal/core/chans"
@@ -164,6 +165,10 @@ func (f *file) SetLock(ctx context.Context, l vfs.Lock, wait bool) error {
 		if err := f.inode.awaitInterrupted(ctx, l); err != nil {
 			return err
 		}
+	}
+	// A database unlocks small ranges after each transaction, and syncs as often as it wants to.
+	if wholeFile := l.Flock || l.Start == 0 && l.End == math.MaxInt64; wholeFile && l.Type != vfs.LockWrite {
+		f.inode.commitBeforeUnlock(ctx)
 	}
 	f.inode.mu.Lock()
 	waits, changed := f.inode.locks.applyDowngrade(l, wait)

@@ -99,13 +99,40 @@ func (h *lockHolders) of(ino fsapi.Ino) []uint32 {
 	return h.files[ino]
 }
 
+// commitBeforeUnlock makes durable what was written under the exclusive locks of a file. Otherwise the next holder could
+// miss those writes after a crash of the server. They stay in the session if it fails, and the lock must end anyway.
+func (i *inode) commitBeforeUnlock(ctx context.Context) {
+	fs := i.fs
+	holders := fs.lockHolders.of(i.ino)
+	if len(holders) == 0 || fs.dirLease.flushAll(ctx) != nil {
+		return
+	}
+	_ = fs.replay.commitInodes(ctx, slices.DeleteFunc(fs.allInodes(), func(o *inode) bool {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		return len(o.uncommitted) == 0 || o != i && !o.reliesOnLocked(holders)
+	}))
+}
+
+func (i *inode) reliesOnLocked(holders []uint32) bool {
+	return slices.ContainsFunc(i.reliesOn, func(p uint32) bool { return slices.Contains(holders, p) })
+}
+
+// mayUnlock reports whether a close of f by owner may end a lock. The kernel reports the last close, which ends an flock,
+// only after close(2) has returned.
+func (f *file) mayUnlock(owner vfs.LockOwner) bool {
+	f.inode.mu.Lock()
+	defer f.inode.mu.Unlock()
+	return slices.ContainsFunc(f.inode.locks.held, func(h heldLock) bool { return h.Flock && h.via == f || !h.Flock && h.Owner == owner })
+}
+
 // fenceDependents follows the loss of the locks of a file, or of everyInode. The files that their holders were writing
 // take no more writes by their open handles, nor by a late replay.
 func (fs *FS) fenceDependents(locked fsapi.Ino) {
 	losers := fs.lockHolders.of(locked)
 	for _, i := range fs.allInodes() {
 		i.mu.Lock()
-		relied := slices.ContainsFunc(i.reliesOn, func(p uint32) bool { return slices.Contains(losers, p) })
+		relied := i.reliesOnLocked(losers)
 		if relied || i.ino == locked {
 			i.lockLostAt = i.nextSeq
 		}

@@ -201,20 +201,21 @@ func (b *replayBuffer) hasUncommitted() bool {
 
 // commit makes the changes of those files durable whose oldest one is due.
 func (b *replayBuffer) commit(ctx context.Context, due func(at time.Time) bool) error {
-	var mu sync.Mutex
-	var errs []error
-	list := slices.DeleteFunc(b.fs.allInodes(), func(i *inode) bool {
+	return b.commitInodes(ctx, slices.DeleteFunc(b.fs.allInodes(), func(i *inode) bool {
 		at := i.oldestUncommitted()
 		return at.IsZero() || !due(at)
-	})
+	}))
+}
+
+// commitInodes tries all files, and returns the first error.
+func (b *replayBuffer) commitInodes(ctx context.Context, list []*inode) (failed error) {
+	var first sync.Once
 	forEachParallel(b.commitInBatches(ctx, list), func(i *inode) {
 		if err := i.commit(ctx); err != nil {
-			mu.Lock()
-			defer mu.Unlock()
-			errs = append(errs, err)
+			first.Do(func() { failed = err })
 		}
 	})
-	return errors.Join(errs...)
+	return failed
 }
 
 const maxFilesPerCommit = 256

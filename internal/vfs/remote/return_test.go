@@ -262,10 +262,21 @@ func TestUnsentFileWaitsForQuota(t *testing.T) {
 	})
 	l.out.Store(false)
 	harness.Until(t, "status names the file", func() bool { return strings.Contains(l.Status().UnsentError, "send /f") })
-	l.fails("a rename over a good file", l.Rename(ctx, fsapi.Root, fsapi.RootIno, "f", fsapi.RootIno, "good", 0), fsapi.TimedOut)
+	l.fails("a rename over a good file", l.Rename(ctx, fsapi.Root, fsapi.RootIno, "f", fsapi.RootIno, "good", 0), fsapi.Quota)
 	raised.Store(true)
 	l.ok(l.Commit(ctx))
 	l.has(map[string]string{"/f": "mine", "/good": "good"})
+}
+
+func TestDeletedUnsentFileStaysDeleted(t *testing.T) {
+	withLaptop(t, "quota", "", func(l *laptop, _ fsapi.Attr) {
+		l.leaveWith("mine", func() error { return fsapi.Errorf(fsapi.Quota, "it does not fit") })
+		l.out.Store(false)
+		harness.Until(l, "the failure", func() bool { return l.Status().UnsentError != "" })
+		l.ok(l.Unlink(l.Context(), fsapi.Root, fsapi.RootIno, "f"))
+		l.comeHome()
+		l.has(map[string]string{})
+	})
 }
 
 // TestUnsentFilesOfRevokedComputer disconnects a computer whose writes can never be sent.
@@ -366,7 +377,7 @@ func TestRefusedChangeIsKept(t *testing.T) {
 		if err := l.Commit(ctx); err == nil || !strings.Contains(l.Status().UnsentError, "send /d/link") {
 			t.Errorf("commit: %v, and the status is %+v", err, l.Status())
 		}
-		l.fails("syncfs", l.Syncfs(ctx), fsapi.TimedOut)
+		l.fails("syncfs", l.Syncfs(ctx), fsapi.NoSpace)
 		l.stop()
 		l.through = nil
 		l.start()
