@@ -123,7 +123,12 @@ func checkAdvice(at *kong.Node, words []string, complete bool) error {
 	if args < len(at.Positional) && at.Positional[args].Required && !open {
 		return fmt.Errorf("<%s> is missing", at.Positional[args].Name)
 	}
-	if f := slices.IndexFunc(flags, func(f *kong.Flag) bool { return f.Required && !given[f] }); f >= 0 && !open {
+	missing := func(f *kong.Flag) bool { // of required flags that exclude each other, one is enough
+		return f.Required && !slices.ContainsFunc(flags, func(g *kong.Flag) bool {
+			return given[g] && (g == f || len(f.Xor) > 0 && slices.Equal(f.Xor, g.Xor))
+		})
+	}
+	if f := slices.IndexFunc(flags, missing); f >= 0 && !open {
 		return fmt.Errorf("--%s is missing", flags[f].Name)
 	}
 	return nil

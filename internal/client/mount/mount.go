@@ -206,7 +206,7 @@ func (m *remoteMount) open(ctx context.Context) (*localmount.Options, error) {
 	}
 	m.orphans.losses = &m.fs.Session().Losses
 	if noSpool != nil {
-		m.log.Warn("there is no disk for unsent changes, so closing a file waits for the server: name one with the mount option spool=DIR", "why", noSpool)
+		m.log.Warn("there is no disk for unsent changes, so closing a file waits for the server: name a directory on a local disk with the mount option spool=DIR", "why", noSpool)
 	}
 	return local, nil
 }
