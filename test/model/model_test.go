@@ -205,6 +205,7 @@ func runChild(t *testing.T, r request) (o outcome) {
 		t.Fatal(err)
 	}
 	defer os.Remove(r.Root)
+	defer os.RemoveAll(spoolsOf(r.Root))
 	if harness.InGroup() {
 		r.Store, r.Volume = cluster, harness.GroupVolume
 	}

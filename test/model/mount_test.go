@@ -29,6 +29,9 @@ type mount struct {
 
 func (m *mount) dir() string { return m.w.root + "/" + m.name }
 
+// spoolsOf returns a directory outside the story's tmpfs, on which a mount would have no spool and sync at each close.
+func spoolsOf(root string) string { return root + ".spools" }
+
 // at mounts if necessary, and calls fn with the local path of p.
 func (m *mount) at(p string, fn func(local string) error) error {
 	if m.host == nil && m.client == nil {
@@ -45,6 +48,7 @@ func (m *mount) attach() (err error) {
 	}
 	earlier := m.timesMounted()
 	startClient := func(args ...string) (err error) {
+		args = append(args, "-o", "spool="+spoolsOf(m.w.root)+"/"+m.name)
 		cmd := exec.Command(m.w.program, append([]string{"mount", m.dir(), "--foreground", "--volume", m.volume}, args...)...)
 		m.client, err = m.w.processes.start(cmd, m.dir()+".log")
 		return err
