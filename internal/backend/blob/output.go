@@ -34,7 +34,8 @@ func (o *batchOutput) placeChunk(it *pendingChunk) *frameSlot {
 	}
 	n := int64(o.b.frameSize(it))
 	o.b.size.Add(n)
-	if o.cur == nil && it.oldLoc.IsZero() && o.bytes+n <= int64(o.b.store.o.JournalMaxBytes) {
+	fitsJournal := o.cur == nil && it.oldLoc.IsZero() && o.bytes+n <= int64(o.b.store.o.JournalMaxBytes)
+	if fitsJournal || o.b.class.JournalOnly {
 		o.b.detachBody(it)
 		o.staged = append(o.staged, it)
 		o.bytes += n

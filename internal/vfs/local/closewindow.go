@@ -47,6 +47,8 @@ type closeWindow struct {
 	segmentBytes   recentSum // of batches that wrote segments
 	segmentSeconds recentSum // that those took
 	bypassedAt     time.Time // see bypassCredit
+	rescueBytes    int64     // volume.rescueLimit at rescueSeenAt
+	rescueSeenAt   time.Time
 
 	// These are used only with Outages.LogInBucket.
 	logBytes recentSum // of the files that were closed since the last closeAfterAll
@@ -99,7 +101,8 @@ func (w *closeWindow) admit(c closedFile, journalBytes int64) (step closeStep, w
 		dataIsLate  = len(w.files) > 0 && now.Sub(w.files[0].at) > w.span()
 		logIsLate   = now.Sub(w.logSeenAt) > w.v.o.Outages.LogInterval+closeSlack
 		provenBytes = w.provenBytesLocked(now)
-		full        = c.bytes > 0 && w.bytes+c.bytes > journalBytes+provenBytes
+		credit      = min(provenBytes, w.rescueBytes) // the journal must be able to stand in
+		full        = c.bytes > 0 && w.bytes+c.bytes > journalBytes+credit
 		afterPause  = now.Sub(w.lastClose) > closeSlack
 	)
 	if afterPause {
@@ -126,7 +129,7 @@ func (w *closeWindow) admit(c closedFile, journalBytes int64) (step closeStep, w
 	}
 	w.files = append(w.files, c)
 	w.bytes += c.bytes
-	if provenBytes > 0 && w.bytes > journalBytes+provenBytes/2 && w.taken == 0 { // before closes have to wait
+	if provenBytes > 0 && w.bytes > journalBytes+credit/2 && w.taken == 0 { // before closes have to wait
 		chans.Wake(w.hurry)
 	}
 	watch, w.watched = !w.watched, true
@@ -168,6 +171,18 @@ func (w *closeWindow) takeDue(age time.Duration) []closedFile {
 	return slices.Clone(w.files[first:w.taken])
 }
 
+// overdue returns the files that their drives should have stored by now.
+func (w *closeWindow) overdue() []closedFile {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.dropStoredLocked()
+	count, now := 0, w.v.now()
+	for count < len(w.files) && now.Sub(w.files[count].at) > w.span()+closeSlack/2 {
+		count++
+	}
+	return slices.Clone(w.files[:count])
+}
+
 // keepWatching reports whether the window has files. If not, the next admit asks for a new watcher.
 func (w *closeWindow) keepWatching() bool {
 	w.mu.Lock()
@@ -202,6 +217,9 @@ func (w *closeWindow) noteStored(f *flushBatch, segments []fsapi.Segment) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now, span := w.v.now(), w.span()
+	if now.Sub(w.rescueSeenAt).Abs() > closeSlack/8 { // it reads the metadata
+		w.rescueBytes, w.rescueSeenAt = w.v.rescueLimit(), now
+	}
 	if !slices.ContainsFunc(segments, hasWantedCopy) {
 		w.bypassedAt = now
 		return

@@ -72,6 +72,7 @@ type writeback struct {
 	groupCommit  groupCommit
 	offloads     offloadTable
 	windows      closeWindows
+	rescued      rescuedSet
 	pathOf       func(fsapi.Ino) (string, error) // for the log
 	fencedLogged atomic.Bool                     // the loss of leadership has been logged
 }

@@ -2,9 +2,11 @@ package local
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"math"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
@@ -28,6 +30,13 @@ type flushBatch struct {
 	done             chan struct{} // closed on completion; err is valid then
 	err              error
 	callerHandlesErr bool // completeFlush does not record an error: the batch's creator handles it
+
+	// ctx is that of blobs. Any goroutine may cancel it with errDiverted. Both are nil if another machine stores the data.
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+
+	collectedBytes atomic.Int64 // at least bytes, for other goroutines
+	reservedBytes  int64        // its part of Outages.reservedBytes; guarded by Outages.mu
 }
 
 // inodeFlush is one inode's part of a flushBatch.
@@ -60,9 +69,10 @@ type flushPiece struct {
 func (p *flushPiece) end() int64 { return p.off + int64(len(p.data)) + p.stagedLen }
 
 func (wb *writeback) newFlushBatch(pol *effectivePolicy) *flushBatch {
+	ctx, cancel := context.WithCancelCause(wb.ctx)
 	return &flushBatch{
 		wb: wb, policy: pol, started: wb.now(), done: make(chan struct{}),
-		blobs: wb.o.Blob.NewBatch(wb.ctx, wb.vol, pol.class),
+		blobs: wb.o.Blob.NewBatch(ctx, wb.vol, pol.class), ctx: ctx, cancel: cancel,
 	}
 }
 
@@ -71,6 +81,9 @@ func (f *flushBatch) addInodeLocked(n *node) *inodeFlush {
 	l := &inodeFlush{batch: f, n: n, truncateAt: noTruncate}
 	f.inodes = append(f.inodes, l)
 	n.flushes = append(n.flushes, l)
+	if n.storedChange < n.rescueChange {
+		f.divert()
+	}
 	return l
 }
 
@@ -116,6 +129,7 @@ func (f *inodeFlush) collectLocked(ps *pagePool, maxBytes int64) (pieces []flush
 	}
 	d.toFlush = append(d.toFlush, blocks[i:]...)
 	s.finishPiece()
+	f.batch.collectedBytes.Add(s.outBytes)
 	for _, b := range blocks[:i] {
 		d.unflushedBytes -= b.unflushedBytes()
 		b.dirty, b.flush = false, f
@@ -353,7 +367,11 @@ func (f *flushBatch) isEmpty() bool {
 // run stores the data as mode requires, commits the metadata after that of the previous batch (W2 in dirty.go), and
 // completes the flush of each inode. It returns f.err.
 func (f *flushBatch) run(mode blob.Mode) error {
-	stored, err := f.blobs.Finish(f.wb.ctx, mode)
+	stored, err := f.finishBlobs(mode)
+	diverted := err != nil && f.isDiverted()
+	if diverted {
+		err = nil
+	}
 	if f.prev != nil {
 		<-f.prev.done
 		if f.prev.err != nil && err == nil {
@@ -362,13 +380,14 @@ func (f *flushBatch) run(mode blob.Mode) error {
 		f.prev = nil
 	}
 	var seq kv.Seq
-	if err == nil {
-		if start := f.wb.o.StartUploads; start != nil && f.policy.class.AckRemote {
-			start(stored.Segments) // they may replace synced bytes, which a recovery lacks until the upload
-		}
+	switch {
+	case err != nil:
+	case diverted:
+		seq, err = f.commitDiverted(mode)
+	default:
 		seq, err = f.commitWithRetry(stored, mode)
 	}
-	if err == nil && (len(stored.Segments) > 0 || mode == blob.Segment || f.bytes > maxJournaledBytes) {
+	if err == nil && !diverted && (len(stored.Segments) > 0 || mode == blob.Segment || f.bytes > maxJournaledBytes) {
 		f.wb.windows.of(f.policy).noteStored(f, stored.Segments)
 	}
 	f.complete(seq, err)
@@ -378,6 +397,9 @@ func (f *flushBatch) run(mode blob.Mode) error {
 // complete records the outcome of the batch in each of its inodes, and wakes its waiters.
 func (f *flushBatch) complete(seq kv.Seq, err error) {
 	f.err, f.blobs = err, nil // node.lastBatch must not keep the pages alive
+	if f.cancel != nil {
+		f.cancel(nil)
+	}
 	f.wb.stats.countFlush(f)
 	if err != nil && fsapi.KindOf(err) != fsapi.Stale { // the deletion of its file is no failure
 		f.wb.windows.of(f.policy).noteFailure()
@@ -385,12 +407,16 @@ func (f *flushBatch) complete(seq kv.Seq, err error) {
 	for _, l := range f.inodes {
 		f.wb.completeFlush(l, seq, err)
 	}
+	f.releaseJournal()
 	close(f.done)
 }
 
 // commitWithRetry commits the metadata. If garbage collection has meanwhile removed a deduplicated chunk, or a drive
 // has left (meta.ErrDriveLeft), it stores all data again.
 func (f *flushBatch) commitWithRetry(stored *fsapi.StoredData, mode blob.Mode) (seq kv.Seq, err error) {
+	if start := f.wb.o.StartUploads; start != nil && f.policy.class.AckRemote {
+		start(stored.Segments) // they may replace synced bytes, which a recovery lacks until the upload
+	}
 	for try := 0; ; try++ {
 		seq, err = f.wb.commit(f.inodes, stored)
 		if err == nil || fsapi.KindOf(err) != fsapi.Conflict || try == 3 {
@@ -429,6 +455,9 @@ func (wb *writeback) commit(inodes []*inodeFlush, stored *fsapi.StoredData) (kv.
 	byIno := map[fsapi.Ino][]fsapi.Extent{}
 	for _, e := range stored.Extents {
 		byIno[e.Ino] = append(byIno[e.Ino], e.Extent)
+	}
+	if len(inodes) > 0 {
+		defer wb.rescued.addDuplicates(inodes[0].batch.policy, stored.Extents)
 	}
 	wb.gate.RLock()
 	defer wb.gate.RUnlock()

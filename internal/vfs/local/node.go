@@ -35,6 +35,7 @@ type node struct {
 	seq           kv.Seq     // of the transaction that stored in; orders installs
 	committedSize int64      // the size in the metadata
 	storedChange  uint64     // the data of all writes up to this change counter is committed
+	rescueChange  uint64     // flushes go to the journal until storedChange reaches this; 0: no rescue is running
 	writtenBytes  int64      // running total
 	closedBytes   int64      // writtenBytes at the last close that succeeded
 	dirtyAttrs    attrMask   // dirty fields of in that no flush has taken yet
