@@ -137,7 +137,9 @@ func (c *spoolSyncCmd) Run(g *globals) error {
 func (*spoolSourcesCmd) Run(g *globals) error {
 	for _, r := range surveyMounts(g, false) {
 		if !r.Mounted && r.Changes.UnsentFiles > 0 {
-			fmt.Println(r.Source)
+			if _, err := fmt.Println(r.Source); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

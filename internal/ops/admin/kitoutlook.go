@@ -12,7 +12,6 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/cluster/leader"
-	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/tolerance"
 	"github.com/strakefs/strake/internal/core/units"
@@ -34,7 +33,7 @@ func (h *Kits) withMetadata() (list []fsapi.DriveID) {
 // read back the wrapping of kit id. It fails if there is none, unless a bucket or TiKV holds the keyring and the
 // metadata.
 func (h *Kits) flushAndVerify(ctx context.Context, id string) (holders []fsapi.DriveID, err error) {
-	if _, err := h.metadata.flush(ctx, api.Empty{}); err != nil {
+	if err := h.metadata.flush(ctx); err != nil {
 		return nil, fsapi.Wrap(fsapi.KindOf(err), err, "copy the keyring and the metadata to the drives")
 	}
 	for _, on := range h.withMetadata() {

@@ -408,7 +408,7 @@ func (h *Kits) setKey(ctx context.Context, req api.KitKey) (_ api.Empty, err err
 		err = h.keys.master.checkChange()
 	case len(req.Key) == 0:
 		if err = h.remove(ctx, req.ID); err == nil {
-			_, err = h.metadata.flush(ctx, api.Empty{})
+			err = h.metadata.flush(ctx)
 		}
 	case len(req.Key) != len(key):
 		err = fsapi.Errorf(fsapi.Invalid, "a recovery key has %d bytes", len(key))

@@ -34,10 +34,10 @@ type Metadata struct {
 }
 
 // flushWithMounts is flush after the barrier of this process's mounts (D33).
-func (h *Metadata) flushWithMounts(ctx context.Context, req api.Empty) (api.Empty, error) {
+func (h *Metadata) flushWithMounts(ctx context.Context, _ api.Empty) (api.Empty, error) {
 	h.drives.ProbeSoon() // the mounts may wait for a drive that has returned
 	mountErr := localmount.SyncAll(ctx)
-	if _, err := h.flush(ctx, req); err != nil { // one mount's failure must not keep the rest from being saved
+	if err := h.flush(ctx); err != nil { // one mount's failure must not keep the rest from being saved
 		return api.Empty{}, err
 	}
 	return api.Empty{}, mountErr
@@ -45,21 +45,21 @@ func (h *Metadata) flushWithMounts(ctx context.Context, req api.Empty) (api.Empt
 
 // flush writes back all volumes and copies the metadata to the drives, in all groups. Callers that also need all
 // pending copies written then poll wal.
-func (h *Metadata) flush(ctx context.Context, _ api.Empty) (api.Empty, error) {
+func (h *Metadata) flush(ctx context.Context) error {
 	h.buckets.propagate(ctx, "") // wal reports a failure
 	h.drives.ProbeSoon()         // a bucket may have returned during its backoff
 	for _, v := range h.volumes.All() {
 		if err := v.Local.Syncfs(ctx); err != nil {
-			return api.Empty{}, err
+			return err
 		}
 	}
 	done, err := h.upkeep.Uploads.ReleaseUploads(ctx)
 	defer done()
 	if err != nil {
-		return api.Empty{}, err
+		return err
 	}
 	if err := h.volumes.Remote.Flush(ctx); err != nil { // Syncfs follows only the policy of the root
-		return api.Empty{}, err
+		return err
 	}
 	h.backups.PackJournal(ctx)
 	err = h.backups.Flush(ctx)
@@ -69,7 +69,7 @@ func (h *Metadata) flush(ctx context.Context, _ api.Empty) (api.Empty, error) {
 	if err == nil {
 		err = h.routes.Flush(ctx)
 	}
-	return api.Empty{}, err
+	return err
 }
 
 func (h *Metadata) wal(ctx context.Context, _ api.Empty) (api.Wal, error) {
