@@ -21,7 +21,7 @@ const setID = fsapi.ModeSetuid | fsapi.ModeSetgid
 // the lease covers it. It waits for space in the backlog and, unless dir is 0, for inode numbers; covered must then
 // imply that dir is leased.
 func (d *dirLease) lockForChange(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, covered func() bool) bool {
-	for skipsPermissionCheck(c) && ctx.Err() == nil && d.underLease(ctx, covered) {
+	for skipsPermissionCheck(c) && ctx.Err() == nil && !d.fs.Unsaved.uncovered() && d.underLease(ctx, covered) {
 		d.mu.Lock()
 		needsInos := dir != 0 && (d.inoRange == nil || d.nextIno == d.inoRange.End || d.fs.o.SinceBoot()-d.clock.receivedAt > inoGrantLifetime)
 		switch {

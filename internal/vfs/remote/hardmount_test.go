@@ -284,6 +284,17 @@ func TestLossFailsFsyncRenameAndUnmount(t *testing.T) {
 }
 
 func TestCloseWaitsWithoutDisk(t *testing.T) {
+	withHardMount(t, "changes after the close", func(l *laptop) { l.dir = "" }, func(l *laptop) {
+		ctx, dir, then := l.Context(), l.mkdir(l.FS, fsapi.RootIno, "d"), time.Unix(5, 0)
+		a := l.unpack(l.FS, dir, "tmp")
+		l.ok(failure(l.Setattr(ctx, mounted, a.Ino, vfs.SetAttr{Mtime: &then})))
+		l.ok(l.Rename(ctx, mounted, dir, "tmp", dir, "f", 0))
+		l.disconnect()
+		l.loseSession()
+		if got, err := l.local.Lookup(ctx, fsapi.Root, dir, "f"); err != nil || !got.Mtime.Equal(then) {
+			l.Errorf("the server has the time %v: %v", got.Mtime, err)
+		}
+	})
 	withHardMount(t, "outage", func(l *laptop) { l.dir = "" }, func(l *laptop) {
 		_, f, err := l.Create(l.Context(), mounted, fsapi.RootIno, "f", vfs.NewNode{Mode: 0o644}, rw)
 		l.ok(err)

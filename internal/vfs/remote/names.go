@@ -138,6 +138,9 @@ func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.S
 		a.Attr, err = i.setSizeAndTimes(ctx, q, data)
 		return err
 	})
+	if err == nil && fs.Unsaved.uncovered() { // rsync sets the time after it has closed the file
+		err = fs.Unsaved.CommitInode(ctx, ino)
+	}
 	return a.Attr, err
 }
 

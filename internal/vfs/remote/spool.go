@@ -25,6 +25,10 @@ type Spool interface {
 // spooled reports whether the changes outlive the session. They then need the version that they were made against.
 func (s *Unsaved) spooled() bool { return s.fs.o.Spool != nil }
 
+// uncovered reports whether this is a mount whose spool cannot keep changes at present. Those that no close follows must
+// then be durable when they return.
+func (s *Unsaved) uncovered() bool { return s.spooled() && !s.fs.o.Spool.Covers() }
+
 // deliver is Spool.Deliver, if there is a spool.
 func (s *Unsaved) deliver(ctx context.Context, ino fsapi.Ino) error {
 	if !s.spooled() {
