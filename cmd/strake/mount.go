@@ -226,7 +226,7 @@ func setDoorAddress(g *globals, d api.Door, t *kernelmount.Target) error {
 
 type umountCmd struct {
 	Dir   string `arg:"" help:"Directory it is mounted at." type:"path"`
-	Force bool   `help:"Disconnect programs that have files open there, and do not wait for an unreachable server. A remote mount keeps its unsent changes on this machine, and the next mount of the volume sends them."`
+	Force bool   `help:"Disconnect programs that have files open there, and do not wait for an unreachable server. A remote mount with a spool keeps its unsent changes on this machine, and the next mount of the volume sends them."`
 }
 
 func (c *umountCmd) Run(g *globals) error {

@@ -26,7 +26,7 @@ func (d *delivery) applyContent() error {
 	case err != nil || ours:
 	case same:
 		ours = d.begun && a.Size == d.Size
-	case d.Truncated && a.Size > d.Size && !d.leavesHoles() && !d.Lineage.WentBack(a) && (len(d.Ranges) > 0 || d.Unfinished):
+	case d.mayBeContinuedIn(a):
 		same, err = d.agreesWith(a) // later writes, such as one whose reply was lost, have continued the file
 	case d.begun || d.Unfinished || d.Lineage.Base.Change < a.Change && a.Change <= d.Lineage.Change:
 		// The apparent conflict may be a part of this entry's own writes, left by an interrupted replay or a
@@ -59,6 +59,13 @@ func (d *delivery) applyContent() error {
 		return nil
 	}
 	return d.copyBeside(ours)
+}
+
+// mayBeContinuedIn reports whether the server's file a can be the entry's version with more appended. If the entry only
+// shortens the file, the old content would look like that too.
+func (d *delivery) mayBeContinuedIn(a *fsapi.Attr) bool {
+	shortens := d.Size < d.Lineage.Base.Size || len(d.Ranges) == 0
+	return d.Truncated && a.Size > d.Size && !d.leavesHoles() && !d.Lineage.WentBack(a) && (d.Unfinished || !shortens)
 }
 
 // leavesHoles reports whether a truncation has cleared bytes that no write has filled, which isAppliedTo does not compare.

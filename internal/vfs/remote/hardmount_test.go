@@ -214,7 +214,7 @@ func TestLateReplaySparesOthers(t *testing.T) {
 		l.has(map[string]string{"/f": "abc"})
 	})
 	withHardMount(t, "a line after ours", nil, func(l *laptop) {
-		l.save(l.local, "/f", "old")
+		l.save(l.local, "/f", "o")
 		l.save(l.FS, "/f", "a")
 		l.disconnect()
 		l.save(l.local, "/f", "ab")
@@ -222,6 +222,16 @@ func TestLateReplaySparesOthers(t *testing.T) {
 		l.loseSession()
 		l.comeHome()
 		l.has(map[string]string{"/f": "ab"})
+	})
+	withHardMount(t, "a line after those that we removed", nil, func(l *laptop) {
+		l.save(l.local, "/f", "abc")
+		l.ok(l.local.Syncfs(l.Context()))
+		l.save(l.FS, "/f", "ab")
+		l.disconnect()
+		l.loseSession()
+		l.save(l.local, "/f", "abcd")
+		l.comeHome()
+		l.has(map[string]string{"/f": "abcd", "/f (conflict)": "ab"})
 	})
 	withHardMount(t, "a save during the delivery", nil, func(l *laptop) {
 		l.save(l.FS, "/f", "mine")
@@ -320,6 +330,27 @@ type stalledCommits struct{ session.Backend }
 func (stalledCommits) Commit(ctx context.Context, _ fsapi.Ino) error {
 	<-ctx.Done()
 	return ctx.Err()
+}
+
+func TestReplayLosesItsOwnSession(t *testing.T) {
+	withHardMount(t, "before its commit", nil, func(l *laptop) {
+		l.save(l.FS, "/f", "mine")
+		l.disconnect()
+		opened := make(chan struct{})
+		l.through = func(v *session.Volume) {
+			v.FS, v.Local = &guardedOpens{v.FS, func() error { close(opened); return nil }}, stalledCommits{v.Local}
+		}
+		l.loseSession()
+		l.out.Store(false)
+		<-opened
+		synctest.Wait()
+		l.disconnect()
+		l.through = nil
+		l.loseSession()
+		l.has(map[string]string{"/f": ""})
+		l.comeHome()
+		l.has(map[string]string{"/f": "mine"})
+	})
 }
 
 // The connection stays up, so only the age of a write can send it to the disk.

@@ -87,9 +87,10 @@ func (s *Unsaved) handOverLocked(inodes []*inode, withBacklog bool, cause error)
 }
 
 func (s *Unsaved) recordLost(list []UnsavedInode, err error) {
+	isDoor := !s.fs.o.DirLeases && !s.fs.forReplay // a replay learns of its losses by SyncInode
 	for _, u := range list {
 		s.fs.o.Log.Warn("a file lacks changes that were not synced", "inode", u.Ino, "err", err)
-		s.fs.Losses.Record(Loss{Ino: u.Ino, Err: err, Content: len(u.Writes) > 0, Kept: !s.fs.o.DirLeases})
+		s.fs.Losses.Record(Loss{Ino: u.Ino, Err: err, Content: len(u.Writes) > 0, Kept: isDoor})
 		for _, name := range u.Names {
 			s.fs.Losses.Record(Loss{Ino: name.Dir, Err: err})
 		}
