@@ -80,8 +80,16 @@ func FuzzDamagedJournal(f *testing.F) {
 		}
 		must(t, os.WriteFile(name, content, 0o600))
 		got, err := (&journal{dir: j.dir}).load(true)
-		if inIndex != errors.Is(err, fsapi.Corrupt) || !inIndex && !got[0].Entries[0].Damaged {
-			t.Errorf("it loads as %v: %v", got, err)
+		if inIndex {
+			if !errors.Is(err, fsapi.Corrupt) {
+				t.Errorf("it loads as %v: %v", got, err)
+			}
+			return
+		}
+		must(t, err)
+		// A truncation that removes only zeros from the ciphertext leaves it readable.
+		if e := got[0].Entries[0]; !e.Damaged && (flip != 0 || string(e.writes[1].Data) != "text") {
+			t.Errorf("it loads as %v", e.writes)
 		}
 	})
 }

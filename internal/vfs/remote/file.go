@@ -372,9 +372,7 @@ func (f *file) Flush(ctx context.Context, owner vfs.LockOwner) error {
 	if spool := f.fs.o.Spool; f.flags&vfs.OpenWrite != 0 && (spool == nil || !spool.Covers()) {
 		commitErr = f.fs.Unsaved.CommitInode(ctx, f.inode.ino)
 	}
-	if f.mayUnlock(owner) {
-		f.inode.commitBeforeUnlock(ctx)
-	}
+	f.commitBeforeClose(ctx, owner)
 	if f.inode.dropPOSIXLocks(owner) {
 		f.flushing.RLock()
 		unlockErr = f.fs.Presence.releaseAtServer(ctx, func(ctx context.Context) error {

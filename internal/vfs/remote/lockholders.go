@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
@@ -118,12 +119,33 @@ func (i *inode) reliesOnLocked(holders []uint32) bool {
 	return slices.ContainsFunc(i.reliesOn, func(p uint32) bool { return slices.Contains(holders, p) })
 }
 
-// mayUnlock reports whether a close of f by owner may end a lock. The kernel reports the last close, which ends an flock,
-// only after close(2) has returned.
-func (f *file) mayUnlock(owner vfs.LockOwner) bool {
+// inheritedCloseWait bounds commitBeforeClose for a process that has only inherited the descriptor. execve(2) closes those, and
+// must not wait out an outage.
+const inheritedCloseWait = time.Second
+
+// commitBeforeClose calls commitBeforeUnlock if a close of f by owner may end a lock. The kernel reports the last close,
+// which ends an flock, only after close(2) has returned.
+func (f *file) commitBeforeClose(ctx context.Context, owner vfs.LockOwner) {
+	pid := vfs.CallerOf(ctx).Pid
+	var hasFlock, isHolder bool
 	f.inode.mu.Lock()
-	defer f.inode.mu.Unlock()
-	return slices.ContainsFunc(f.inode.locks.held, func(h heldLock) bool { return h.Flock && h.via == f || !h.Flock && h.Owner == owner })
+	for _, h := range f.inode.locks.held {
+		switch {
+		case !h.Flock:
+			isHolder = isHolder || h.Owner == owner
+		case h.via == f:
+			hasFlock = true
+			isHolder = isHolder || pid != 0 && (pid == h.Pid || pid == f.opener.Load())
+		}
+	}
+	f.inode.mu.Unlock()
+	if isHolder {
+		f.inode.commitBeforeUnlock(ctx)
+	} else if hasFlock { // it may also be another thread of the holder
+		brief, cancel := context.WithTimeout(ctx, inheritedCloseWait)
+		defer cancel()
+		f.inode.commitBeforeUnlock(brief)
+	}
 }
 
 // fenceDependents follows the loss of the locks of a file, or of everyInode. The files that their holders were writing
