@@ -81,7 +81,6 @@ type cpCmd struct {
 }
 
 func (c *cpCmd) Run(g *globals) error {
-	g.syncBeforeSnapshot()
 	r := g.remote(c.Volume)
 	err := c.each(g.ctx, r, func(from, to string) error { return copyWithin(g.ctx, r, from, to) })
 	if err != nil {

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -12,7 +11,6 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
-	"github.com/strakefs/strake/internal/core/inert"
 )
 
 type flushCmd struct {
@@ -65,19 +63,6 @@ func (c *flushCmd) Run(g *globals) error {
 		if err := clock.Sleep(g.ctx, clock.Real, 500*time.Millisecond); err != nil {
 			return err
 		}
-	}
-}
-
-// snapshotSyncTimeout is how long a snapshot or clone waits for this machine's remote mounts.
-const snapshotSyncTimeout = 30 * time.Second
-
-// syncBeforeSnapshot sends the server what this machine's remote mounts hold of open files. The server cannot ask
-// for that. A stuck mount, perhaps of another volume, must not prevent the snapshot.
-func (g *globals) syncBeforeSnapshot() {
-	ctx, cancel := context.WithTimeout(g.ctx, snapshotSyncTimeout)
-	defer cancel()
-	if err := syncRemoteMounts(ctx, g); err != nil && g.ctx.Err() == nil {
-		inert.Fprintf(os.Stderr, "strake: warning: the latest changes in a mount may be missing: %v\n", err)
 	}
 }
 

@@ -55,7 +55,6 @@ type snapshotCreateCmd struct {
 }
 
 func (c *snapshotCreateCmd) Run(g *globals) error {
-	g.syncBeforeSnapshot()
 	s, err := g.client().CreateSnapshot(g.ctx, api.SnapshotCreate{Volume: c.Volume, Name: c.Name, Until: c.KeepFor.fromNow()})
 	if err != nil {
 		return err
@@ -160,7 +159,6 @@ func (c *snapshotRestoreCmd) Run(g *globals) error {
 	} else {
 		g.announce("restoring a copy of", c.Volume, c.Path)
 	}
-	g.syncBeforeSnapshot() // for the snapshot that undoes the restore
 	return followCopy(g, g.client().RestoreSnapshot, req, func(e *api.CopyEvent) string {
 		at := "/" + strings.TrimLeft(c.Path, "/")
 		switch {
@@ -341,7 +339,6 @@ type cloneCmd struct {
 }
 
 func (c *cloneCmd) Run(g *globals) error {
-	g.syncBeforeSnapshot()
 	return followCopy(g, g.client().Clone, api.Clone{Volume: c.Volume, From: c.From, To: c.To}, nil)
 }
 

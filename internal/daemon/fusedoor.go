@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"sync"
 
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -38,6 +39,11 @@ func (s *stack) writeBackMounts(ctx context.Context, id fsapi.VolumeID) {
 	v := s.store.Volumes.ByID(id)
 	if v == nil {
 		return
+	}
+	var remote sync.WaitGroup
+	defer remote.Wait()
+	if sessions := s.store.Sessions.Load(); sessions != nil {
+		remote.Go(func() { sessions.WriteBack(ctx, id) })
 	}
 	if err := localmount.WriteBackVolume(ctx, v.Name()); err != nil && ctx.Err() == nil {
 		s.store.Log.Warn("a snapshot may lack the latest changes of open files", "volume", v.Name(), "err", err)

@@ -200,6 +200,7 @@ func (m *remoteMount) open(ctx context.Context) (*localmount.Options, error) {
 	}
 	session.Dir, session.LocalUser, session.AwaitWatchers = dir, m.o.LocalUser, m.settle
 	session.ServersChanged, session.OnRevoked = m.o.ServersChanged, m.o.Revoked
+	session.WriteBack = m.writeBack
 	localmount.Suit(&session, local)
 	if m.fs, err = openFS(ctx, &m.rec, session); err != nil {
 		return nil, err
@@ -320,6 +321,14 @@ func (m *remoteMount) settle(ctx context.Context) error {
 		return nil
 	}
 	return m.server.Settle(ctx)
+}
+
+// writeBack implements remote.Options.WriteBack.
+func (m *remoteMount) writeBack(ctx context.Context) error {
+	if !m.mounted.Load() {
+		return nil
+	}
+	return m.server.WriteBack(ctx)
 }
 
 // notify reports a state to systemd, unless the mount is embedded.

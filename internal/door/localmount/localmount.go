@@ -18,7 +18,7 @@ type Options struct {
 	// Owner is set if FS acts as one local user regardless of the caller, as a user's session does. If it is
 	// nil, FS checks the permissions of each caller.
 	Owner *uint32
-	// Volume is the name by which WriteBackVolume selects the mount. If it is empty, every name does.
+	// Volume is the name by which WriteBackVolume selects the mount. It is empty for the mount of a session.
 	Volume string
 }
 

@@ -82,13 +82,13 @@ func SyncAll(ctx context.Context) error {
 	return process.each(func(m *registered) error { return m.Sync(ctx) })
 }
 
-// WriteBackVolume calls Server.WriteBack for the mounts of this process that may show a volume. It gives up after
-// a minute.
+// WriteBackVolume calls Server.WriteBack for the mounts of this process that use a volume without a session. It gives
+// up after a minute.
 func WriteBackVolume(ctx context.Context, volume string) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	return process.each(func(m *registered) error {
-		if m.o.Volume != "" && m.o.Volume != volume {
+		if m.o.Volume != volume {
 			return nil
 		}
 		return m.WriteBack(ctx)

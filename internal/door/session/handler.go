@@ -232,6 +232,7 @@ func (h *handler) Notice(op uint16, head []byte) {
 		var m message.Ack
 		if message.Unmarshal(head, &m) == nil {
 			h.s.notices.acknowledge(m)
+			h.s.writeBacks.notices.acknowledge(m)
 		}
 	case message.NoticeInvalidated:
 		var m message.Invalidated

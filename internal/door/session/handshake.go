@@ -41,6 +41,7 @@ func (srv *Server) Serve(conn net.Conn, client Client) error {
 		welcome := s.buildWelcome(&hello)
 		h.s, h.conn, h.bulk = s, c, hello.Bulk
 		s.canResend.Store(hello.CanResend)
+		s.writeBacks.supported.Store(hello.CanWriteBack)
 		s.canFollowMove.Store(hello.CanFollowMove)
 		if hello.HasRoamingClients && isNode(s) {
 			s.notices.roaming.Store(true)

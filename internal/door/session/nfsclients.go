@@ -115,7 +115,7 @@ func (c *nfsClient) enroll(e vfs.Enrollment, enroll enrollFunc) {
 
 // notifyNode returns when the node has acted on a notice, its session has ended, or the server stops.
 func (c *nfsClient) notifyNode(op uint16, ino fsapi.Ino) {
-	_, _ = notifyAndWait(c.s.srv.ctx, c.s, op, func(noticeID uint64) message.Message { // it fails only when the server stops
+	_, _ = c.s.notices.notifyAndWait(c.s.srv.ctx, c.s, op, func(noticeID uint64) message.Message { // it fails only when the server stops
 		return &message.NFSClientNotice{NoticeID: noticeID, Handle: c.handle, Ino: ino}
 	})
 }

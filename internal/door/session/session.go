@@ -34,6 +34,7 @@ type session struct {
 	staged     stagedWrites
 	dirLease   dirLease
 	notices    nodeNotices
+	writeBacks writeBacks
 	nfsClients nfsClients
 	tokens     reopenTokens
 	began      time.Time // on this server
@@ -77,6 +78,7 @@ func newSession(srv *Server, id fsapi.SessionID, vol Volume, r record, rights *r
 		slots: map[uint32]*slot{}, files: map[uint64]*file{}, dirs: map[uint64]dir{}, lockOwners: map[inodeLockOwner]bool{},
 	}
 	s.dirLease.init(s)
+	s.writeBacks.notices.maxSilence = LockLease
 	s.ctx, s.cancel = context.WithCancel(vfs.WithLeaseHolder(srv.ctx, &s.dirLease.holder))
 	s.volState, s.tokens = srv.volumeState(vol.ID), newReopenTokens(srv, vol.ID, &r)
 	s.rights.Store(rights)

@@ -77,7 +77,7 @@ const (
 	NoticeResend      uint16 = 74 // from the server: it needs the bytes of a staged write
 	NoticeServers     uint16 = 75 // from the server, empty: the failover servers have changed
 	NoticeArrived     uint16 = 78 // from the server: a door's client has switched to another node
-	NoticeAck         uint16 = 79 // from the client: acknowledges NoticeArrived, NoticeConflict or NoticeEvict
+	NoticeAck         uint16 = 79 // from the client: acknowledges NoticeArrived, NoticeConflict, NoticeEvict or NoticeWriteBack
 )
 
 // Head begins every at-most-once call. As in NFSv4.1, a client has one call in flight per slot, and a retransmission
@@ -130,6 +130,8 @@ type Hello struct {
 	// SelectiveNotices requests notices only for inodes in the client's calls and their replies. After a ChangeUnknown or a
 	// reconnection, the client drops all cached inodes within two seconds, except open ones.
 	SelectiveNotices bool
+	// CanWriteBack means that the client is a mount, and handles NoticeWriteBack.
+	CanWriteBack bool
 }
 
 // LockLoss reports that a session's locks of a file were revoked.
@@ -158,6 +160,7 @@ func (m *Hello) Fields(c *Coder) {
 	octets(c, &m.ForwardedRights)
 	flag(c, &m.HasRoamingClients)
 	flag(c, &m.SelectiveNotices)
+	flag(c, &m.CanWriteBack)
 }
 
 // State says how much of a client's session the server still has.

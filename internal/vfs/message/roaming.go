@@ -25,16 +25,18 @@ func (m *Admitted) Fields(c *Coder) {
 	flag(c, &m.MultiConnElsewhere)
 }
 
-// Ack is NoticeAck: a node has acted on a notice.
+// Ack is NoticeAck: a client has acted on a notice.
 type Ack struct {
 	NoticeID           uint64
 	MultiConnElsewhere bool // as in vfs.Admission
+	Incomplete         bool // the write-back has failed
 }
 
 // Fields implements Message.
 func (m *Ack) Fields(c *Coder) {
 	num(c, &m.NoticeID)
 	flag(c, &m.MultiConnElsewhere)
+	flag(c, &m.Incomplete)
 }
 
 // HardLinks answers OpHardLinks.

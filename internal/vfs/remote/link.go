@@ -292,6 +292,7 @@ func (fs *FS) handshake(ctx context.Context, l *link) (w message.Welcome, first 
 	hello := message.Hello{
 		Session: fs.session, Volume: fs.o.Volume, VolumeID: fs.volumeID, VolumeCreated: fs.volumeCreated, Host: fs.o.Host, Dir: fs.o.Dir, Version: fs.o.Version, QuietDoor: fs.o.QuietDoor, AckedLoss: fs.ackedLoss,
 		RevocableLocks: true, WantsCacheLeases: true, CanResend: true, CanFollowMove: true, RightsPreserved: true, HasRoamingClients: fs.hasRoamingClients.Load(), SelectiveNotices: fs.o.SelectiveNotices,
+		CanWriteBack: fs.o.WriteBack != nil,
 	}
 	fs.mu.Unlock()
 	first = hello.Session == 0
@@ -372,6 +373,8 @@ func (fs *FS) onNotice(op uint16, head []byte) {
 		fs.nfsClients.onNotice(fs, op, head)
 	case message.NoticeRecall:
 		fs.dirLease.release(true)
+	case message.NoticeWriteBack:
+		fs.onWriteBackNotice(head)
 	case message.NoticeResend:
 		var w message.WriteID
 		if message.Unmarshal(head, &w) == nil {

@@ -64,6 +64,9 @@ type Options struct {
 
 	// AwaitWatchers, if set, blocks until the watchers have applied all earlier changes, or ctx ends.
 	AwaitWatchers func(ctx context.Context) error
+	// WriteBack, if set, passes the changes that a kernel holds of open files to this FS. The server asks for that before
+	// a snapshot. It may be called concurrently, and must return when ctx ends.
+	WriteBack func(ctx context.Context) error
 
 	// ServersChanged, where set, is called when Dial may have other servers to choose from: the server said so, or the FS has
 	// connected and may have missed that. It must not block.

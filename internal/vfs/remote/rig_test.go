@@ -41,6 +41,7 @@ type rig struct {
 	// confirm is session.Options.ConfirmLeadership of the next server.
 	confirm func() func(context.Context) error
 	outages *local.Outages
+	log     *slog.Logger // of the next server; nil: none
 	// through, if set, changes the volume as the sessions of the next server get it.
 	through func(*session.Volume)
 	renamed bool            // the volume has another name since the last start
@@ -136,7 +137,7 @@ func (r *rig) start() {
 		VolumeByID: func(id fsapi.VolumeID) (session.Volume, error) {
 			return session.Volume{ID: id, Name: "renamed", FS: served.FS, Local: served.Local, ResumeNFSClient: served.ResumeNFSClient}, nil
 		},
-		Records: &r.records, Key: []byte("key" + r.key), OnGraceEnd: local.EndGrace, ConfirmLeadership: r.confirm, Log: slog.New(slog.DiscardHandler),
+		Records: &r.records, Key: []byte("key" + r.key), OnGraceEnd: local.EndGrace, ConfirmLeadership: r.confirm, Log: r.log,
 	})
 	r.ok(err)
 	srv.Begin()
