@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"path/filepath"
 	"slices"
 	"time"
@@ -11,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 type flushCmd struct {
@@ -26,22 +29,47 @@ It covers what the kernel still holds for the server's own mounts, and for your 
 
 func (c *flushCmd) Run(g *globals) error {
 	server := g.client()
+	var lost error // reported last, so that everything else is saved
+	flush := func() error {
+		_, err := client.Invoke(g.ctx, server, apiv1.Flush, api.Empty{})
+		if errors.Is(err, fsapi.Lost) {
+			lost = cmp.Or(lost, err)
+			return nil
+		}
+		return err
+	}
 	// The server comes first, so that a stuck mount cannot keep everything else from being saved.
-	if _, err := client.Invoke(g.ctx, server, apiv1.Flush, api.Empty{}); err != nil {
+	if err := flush(); err != nil {
 		return err
 	}
 	if err := syncMounts(g.ctx, server); err != nil {
-		return err
+		return errors.Join(err, lost)
 	}
 	if err := syncRemoteMounts(g.ctx, g); err != nil {
-		return err
+		return errors.Join(err, lost)
 	}
-	if _, err := client.Invoke(g.ctx, server, apiv1.Flush, api.Empty{}); err != nil { // for what the mounts have sent
-		return err
+	if err := flush(); err != nil { // for what the mounts have sent
+		return errors.Join(err, lost)
 	}
-	if !c.Copies {
-		return g.out.done(api.Empty{}, "all that was written is durable")
+	result := "all that was written is durable"
+	if c.Copies {
+		if err := awaitBacklog(g, server); err != nil {
+			return errors.Join(err, lost)
+		}
+		// Even if no backlog was seen, the last copy may have been recorded after the first flush.
+		if err := flush(); err != nil {
+			return errors.Join(err, lost)
+		}
+		result += ", with all its copies"
 	}
+	if lost != nil {
+		return lost
+	}
+	return g.out.done(api.Empty{}, "%s", result)
+}
+
+// awaitBacklog returns when the server has no copies left to write.
+func awaitBacklog(g *globals, server *client.Client) error {
 	bar := newProgress(g)
 	defer bar.clear()
 	for first := int64(0); ; {
@@ -51,12 +79,7 @@ func (c *flushCmd) Run(g *globals) error {
 		}
 		left := w.Backlog.Segments + w.Backlog.Paths
 		if left == 0 {
-			bar.clear()
-			// Even if no backlog was seen, the last copy may have been recorded after the first flush.
-			if _, err := client.Invoke(g.ctx, server, apiv1.Flush, api.Empty{}); err != nil {
-				return err
-			}
-			return g.out.done(api.Empty{}, "all that was written is durable, with all its copies")
+			return nil
 		}
 		first = max(first, left)
 		bar.show("copies", first-left, first, count)

@@ -161,7 +161,7 @@ func (s *server) shutdown(exiting bool) error {
 	// The flush has no deadline: written data is not given up when the grace for requests runs out.
 	errs = append(errs, s.save())
 	if u := s.unsaved(); u.LostFiles > 0 {
-		s.log.Error(u.Losses()) // the record ends here
+		s.log.Error(u.Losses())
 		if exiting {
 			errs = append(errs, fsapi.Errorf(fsapi.Lost, "%s: unless that client returns, write them again", u.Losses()))
 		}

@@ -13,15 +13,18 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// Flush flushes the volumes that other metadata groups keep.
-func (t *Table) Flush(ctx context.Context) error {
+// Flush flushes the volumes that other metadata groups keep. It returns fsapi.Lost only after all groups are flushed.
+func (t *Table) Flush(ctx context.Context) (lost error) {
 	for _, number := range slices.Sorted(maps.Keys(t.counts())) {
-		if _, err := client.Invoke(ctx, t.group(number).api, apiv1.Flush, api.Empty{}); err != nil {
+		switch _, err := client.Invoke(ctx, t.group(number).api, apiv1.Flush, api.Empty{}); {
+		case fsapi.KindOf(err) == fsapi.Lost:
+			lost = fmt.Errorf("group %d: %w", number, err)
+		case err != nil:
 			return fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("flush the volumes of group %d ('strake cluster group list' shows "+
 				"its state)", number))
 		}
 	}
-	return nil
+	return lost
 }
 
 // AddBacklog adds the backlogs of the further groups to b. An unreachable group counts as one pending path, so

@@ -33,19 +33,38 @@ type Metadata struct {
 	failover bool
 }
 
-// flushWithMounts is flush after the barrier of this process's mounts (D33).
+// flushWithMounts is flush after the barrier of this process's mounts (D33). When all else is saved, it returns
+// fsapi.Lost for files that lack writes.
 func (h *Metadata) flushWithMounts(ctx context.Context, _ api.Empty) (api.Empty, error) {
 	h.drives.ProbeSoon() // the mounts may wait for a drive that has returned
 	mountErr := localmount.SyncAll(ctx)
-	if err := h.flush(ctx); err != nil { // one mount's failure must not keep the rest from being saved
+	if err := h.flushGroup(ctx); err != nil { // one mount's failure must not keep the rest from being saved
 		return api.Empty{}, err
 	}
-	return api.Empty{}, mountErr
+	groupsErr := h.routes.Flush(ctx)
+	errs := []error{groupsErr, mountErr}
+	for _, v := range h.volumes.All() {
+		if err := v.Local.CheckIntact(ctx); err != nil {
+			errs = append(errs, fmt.Errorf("volume %s: %w", v.Name(), err))
+		}
+	}
+	return api.Empty{}, errors.Join(errs...)
 }
 
 // flush writes back all volumes and copies the metadata to the drives, in all groups. Callers that also need all
 // pending copies written then poll wal.
 func (h *Metadata) flush(ctx context.Context) error {
+	if err := h.flushGroup(ctx); err != nil {
+		return err
+	}
+	if err := h.routes.Flush(ctx); !errors.Is(err, fsapi.Lost) { // an earlier loss must not prevent a recovery kit
+		return err
+	}
+	return nil
+}
+
+// flushGroup is flush for this metadata group.
+func (h *Metadata) flushGroup(ctx context.Context) error {
 	h.buckets.propagate(ctx, "") // wal reports a failure
 	h.drives.ProbeSoon()         // a bucket may have returned during its backoff
 	for _, v := range h.volumes.All() {
@@ -65,9 +84,6 @@ func (h *Metadata) flush(ctx context.Context) error {
 	err = h.backups.Flush(ctx)
 	if ctx.Err() == nil && h.backups.Copied() {
 		err = nil // 'strake status' names the drives that lack it
-	}
-	if err == nil {
-		err = h.routes.Flush(ctx)
 	}
 	return err
 }

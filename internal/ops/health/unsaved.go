@@ -38,7 +38,7 @@ func (u *Unsaved) Losses() string {
 	if u.LostFiles == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%d files%s lack writes that a client had left on a node that is gone", u.LostFiles, someOf(u.LostPaths, u.LostFiles))
+	return fmt.Sprintf("%d files%s lack writes that were lost when a node failed", u.LostFiles, someOf(u.LostPaths, u.LostFiles))
 }
 
 // someOf formats some paths of total files: " (/a, /b and 3 more)".

@@ -11,9 +11,12 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// RefuseUsers checks that the volume's clients can follow it to group to. It returns fsapi.Busy if a session or
-// lock cannot move, and fsapi.WouldBlock for an obstacle that is usually temporary.
+// RefuseUsers checks that the volume's clients can follow it to group to. It returns fsapi.Busy if a session, lock
+// or record of lost writes cannot move, and fsapi.WouldBlock for an obstacle that is usually temporary.
 func (v *Volume) RefuseUsers(ctx context.Context, srv *session.Server, to uint32) error {
+	if err := v.Local.CheckIntact(ctx); err != nil { // the record would stay behind
+		return fsapi.Errorf(fsapi.Busy, "%s", err.Error())
+	}
 	for _, c := range srv.MoveCandidates(ctx, v.ID) {
 		switch {
 		case c.IsNode || strings.HasPrefix(c.Host, DoorsHost):

@@ -484,6 +484,9 @@ func (vs *Table) ReclaimDeleted(ctx context.Context) error {
 }
 
 func (vs *Table) reclaimOne(ctx context.Context, id fsapi.VolumeID) error {
+	if err := local.DeleteLossRecords(ctx, vs.o.Meta, id); err != nil {
+		return err
+	}
 	own := map[string][]byte{scheduleSetting(id): nil, fenceOf(id): nil}
 	holders := local.DeleteNFSClients(ctx, vs.o.Meta, func(of fsapi.VolumeID) bool { return of == id })
 	if err := errors.Join(holders, vs.noteDeleted(ctx, id), vs.o.Meta.ChangeSettings(ctx, own), vs.o.OnReclaim(ctx, id)); err != nil {

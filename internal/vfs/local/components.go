@@ -73,6 +73,7 @@ type writeback struct {
 	offloads     offloadTable
 	windows      closeWindows
 	rescued      rescuedSet
+	lossRecords  lossRecords
 	pathOf       func(fsapi.Ino) (string, error) // for the log
 	fencedLogged atomic.Bool                     // the loss of leadership has been logged
 }

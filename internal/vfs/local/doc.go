@@ -59,6 +59,7 @@
 //	node.flushMu            several: by inode number, or TryLock
 //	offloads.mu
 //	a fetch slot            its holder takes no other node.flushMu
+//	lossRecords.saving
 //	volume.gate
 //	admission.commitMu
 //	node.ns                 several: by inode number, or TryLock
@@ -78,5 +79,5 @@
 // is due; the janitor, which reclaims storage, expires the trash and applies automatic retention; and one that counts
 // usage for quotas while the stored counters are incomplete. A flusher starts one more goroutine for each full batch of
 // a large file, at most one per file at a time. Each storage policy has one while closed files are not stored, and each
-// warning about a file has one. Close waits for all of them.
+// warning about a file and each end of a loss has one. Close waits for all of them.
 package local

@@ -100,6 +100,7 @@ func (wb *writeback) fetchWrites(n *node, writes []stagedWrite) error {
 		if err := wb.applyFetched(n, writes[i].seq, data[i], errs[i]); err != nil {
 			if errors.Is(err, fsapi.Lost) { // caches may have the size that the dropped writes gave it
 				wb.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: n.ino, Type: fsapi.TypeRegular, Len: -1})
+				_ = wb.saveLossRecord(n) // the next flush tries again
 			}
 			return err
 		}

@@ -28,6 +28,7 @@ type file struct {
 	ahead      readAhead
 	accessed   atomic.Bool   // it has served a read that counts for tiering (see scan.go)
 	seenErrSeq atomic.Uint64 // write-back errors up to this number were reported, or predate the handle
+	seenLoss   *lostWrites   // the last that it has reported; guarded by n.mu
 	closed     atomic.Bool
 	gaveUpAt   atomic.Int64 // when a read last stopped waiting for storage, in nanoseconds since 1970
 
@@ -331,7 +332,7 @@ func (f *file) writePart(ctx context.Context, c *fsapi.Cred, p []byte, off int64
 	before := n.in.ContentVersion()
 	stream := fs.writeback.writeLocked(n, p, off, vfs.WriteEnd(ctx), c.Door.Name, c.Call.Write.Timestamp(fs.now()))
 	if appendOff < 0 { // an append replaces nothing
-		n.supersedeLossLocked(off, off+int64(len(p)))
+		fs.writeback.supersedeLossLocked(n, off, off+int64(len(p)))
 	}
 	n.revalidateStableReadersLocked(before, off, unaffected)
 	n.recordAppliedLocked(c, appendOff)
@@ -414,7 +415,7 @@ func (fs *FS) tryTruncate(ctx context.Context, c *fsapi.Cred, n *node, g *versio
 		return vfs.ErrShareDenied
 	}
 	n.recordAppliedLocked(c, -1)
-	n.supersedeLossLocked(size, fsapi.MaxFileSize)
+	fs.writeback.supersedeLossLocked(n, size, fsapi.MaxFileSize)
 	old := n.in.Size
 	if old == size && !touchTimes {
 		n.mu.Unlock()
@@ -495,7 +496,8 @@ func (f *file) Sync(ctx context.Context, _ bool) error {
 	if writebackErr := f.takeWritebackError(); err == nil {
 		err = writebackErr
 	}
-	if lost := f.n.takeLoss(); lost != nil { // also if it predates the handle
+	if lost := f.takeLoss(); lost != nil { // also if it predates the handle
+		_ = f.fs.writeback.saveLossRecord(f.n) // at worst, the next server reports it again
 		return lost
 	}
 	return err

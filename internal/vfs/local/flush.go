@@ -799,7 +799,7 @@ func (wb *writeback) recordErrorLocked(n *node, err error) {
 func (wb *writeback) discardLocked(n *node) {
 	n.dirtyAttrs = 0
 	n.truncateStagedLocked(0)
-	n.supersedeLossLocked(0, fsapi.MaxFileSize)
+	wb.supersedeLossLocked(n, 0, fsapi.MaxFileSize)
 	d := n.data
 	if d == nil {
 		return
@@ -821,7 +821,8 @@ func (wb *writeback) flushVolume() error {
 		err = cmp.Or(err, wb.flushUnlessReplayed(n))
 	}
 	unpinAll(busy)
-	return err
+	recordErr := wb.saveLossRecords()
+	return cmp.Or(err, recordErr)
 }
 
 // flushInParallel flushes dequeued files completely, and returns the first error.

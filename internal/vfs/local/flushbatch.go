@@ -406,6 +406,9 @@ func (f *flushBatch) complete(seq kv.Seq, err error) {
 	}
 	for _, l := range f.inodes {
 		f.wb.completeFlush(l, seq, err)
+		if err == nil { // before the waiters wake, so that their sync of the log covers it
+			_ = f.wb.saveLossRecord(l.n) // until flushVolume tries again, the record only lists too much
+		}
 	}
 	f.releaseJournal()
 	close(f.done)
@@ -448,6 +451,9 @@ const truncateExtentsPerTx = 4096
 // commit records the extents and attributes of all inodes in one transaction. It skips deleted inodes.
 func (wb *writeback) commit(inodes []*inodeFlush, stored *fsapi.StoredData) (kv.Seq, error) {
 	for _, l := range inodes {
+		if err := wb.saveLossRecord(l.n); err != nil { // first, or a crash could leave an incomplete file without its record
+			return 0, err
+		}
 		if err := wb.truncateInSteps(l); err != nil {
 			return 0, err
 		}

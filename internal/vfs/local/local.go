@@ -70,6 +70,9 @@ func New(o Options) (*FS, error) {
 	if err := fs.beginChangeEpoch(fs.ctx); err != nil {
 		o.Log.Warn("change counters continue from the stored values: after a crash an ETag may repeat", "volume", fs.vol, "err", err)
 	}
+	if err := fs.writeback.loadLossRecords(); err != nil { // the other files must stay available
+		o.Log.Error("cannot read which files lack writes: some may not be reported", "volume", fs.vol, "err", err)
+	}
 	o.Budget.register(fs, fs.writeback.queue.wakeFlushers)
 	for range o.Flushers {
 		fs.tasks.Go(fs.writeback.runFlusher)

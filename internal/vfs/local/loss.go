@@ -1,7 +1,9 @@
 package local
 
 import (
+	"context"
 	"fmt"
+	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
@@ -9,14 +11,14 @@ import (
 
 // lostWrites records that a file lacks bytes which were written to it. It fails the next fsync by any handle and every rename
 // over another file, and FindUnsaved lists it (D6). It ends when the bytes are written again, as by a client that returns,
-// or are truncated or deleted. Until then it pins its node. Guarded by node.mu.
+// or are truncated or deleted. Until then it pins its node, and lossrecord.go keeps it across restarts. Guarded by node.mu.
 //
-// Only staged writes are ever given up. Data in this process's memory stays there until it is stored.
+// Only writes that were on another node are ever given up. Data in this process's memory stays there until it is stored.
 type lostWrites struct {
 	ranges   []byteRange
 	err      error // of kind fsapi.Lost
 	reported bool  // by an fsync
-	byMount  bool  // else an upload wrote them, whose client was told of no success
+	byMount  bool  // else an upload wrote them, whose client was told of no success, or NBD, which has diskRecord
 }
 
 // lossLocked returns n's lost writes, or nil. REQUIRES n.mu.
@@ -26,6 +28,51 @@ func (n *node) lossLocked() *lostWrites {
 	}
 	return n.flushErr.lost
 }
+
+// addLossLocked merges l with n's earlier loss. REQUIRES n.mu.
+func (n *node) addLossLocked(l lostWrites) {
+	if n.flushErr == nil {
+		n.flushErr = &writebackError{}
+	}
+	if earlier := n.flushErr.lost; earlier != nil {
+		l.ranges, l.byMount = append(l.ranges, earlier.ranges...), l.byMount || earlier.byMount
+	} else {
+		n.pin()
+	}
+	n.flushErr.lost = &l
+}
+
+// ReportLoss durably records that another node has given up acknowledged writes to a file. Only Off and N of the ranges
+// count. It does nothing if the file is deleted, or has the version that the last of those writes gave it.
+func (fs *FS) ReportLoss(ctx context.Context, ino fsapi.Ino, last fsapi.ContentVersion, ranges []vfs.StagedRange) error {
+	n, err := fs.names.pinNode(ctx, ino)
+	if isMissingInode(err) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer n.unpin()
+	l := lostWrites{err: errWritesLost, byMount: true}
+	for i := range ranges {
+		l.ranges = appendRange(l.ranges, byteRange{ranges[i].Off, ranges[i].End()})
+	}
+	n.mu.Lock()
+	if n.gone || n.typ != fsapi.TypeRegular || len(l.ranges) == 0 || n.in.ContentVersion() == last {
+		n.mu.Unlock()
+		return nil
+	}
+	n.addLossLocked(l)
+	fs.writeback.outdateLossRecordLocked(n)
+	n.mu.Unlock()
+	fs.writeback.warnAbout(ino, "a file lacks writes of a 9P client whose node lost its session: write it again")
+	if err := fs.writeback.saveLossRecord(n); err != nil {
+		return err
+	}
+	return fs.o.Meta.Sync(ctx)
+}
+
+var errWritesLost = fsapi.Errorf(fsapi.Lost, "writes to the file were lost when a node failed: write it again")
 
 // dropLostWritesLocked discards the staged writes of a session that has ended, and whose node no longer has them. The file
 // reverts to its earlier content or size there. REQUIRES n.mu.
@@ -50,26 +97,24 @@ func (wb *writeback) dropLostWritesLocked(n *node, err error) {
 	n.dirtyAttrs |= attrChange | attrMtime
 
 	wb.recordErrorLocked(n, err)
-	if n.flushErr.lost == nil {
-		n.flushErr.lost = &lostWrites{}
-		n.pin()
-	}
-	l := n.flushErr.lost
-	l.err, l.reported, l.byMount = err, false, l.byMount || first.byMount
+	var ranges []byteRange
 	for i := range lost {
-		l.ranges = appendRange(l.ranges, byteRange{lost[i].Off, lost[i].End()})
+		ranges = appendRange(ranges, byteRange{lost[i].Off, lost[i].End()})
 	}
+	n.addLossLocked(lostWrites{ranges: ranges, err: err, byMount: first.byMount})
+	wb.outdateLossRecordLocked(n)
 	wb.warnAbout(n.ino, "a file lacks writes that were staged on a node that is gone; their client sends them again if it returns", "from", lost[0].Off, "err", err)
 }
 
 // supersedeLossLocked records that [off, end) has been written or truncated, so that lost bytes there no longer matter.
 // REQUIRES n.mu.
-func (n *node) supersedeLossLocked(off, end int64) {
+func (wb *writeback) supersedeLossLocked(n *node, off, end int64) {
 	l := n.lossLocked()
 	if l == nil {
 		return
 	}
 	l.ranges = subtractPieces(l.ranges, []vfs.StagedRange{{Off: off, N: end - off}})
+	wb.outdateLossRecordLocked(n)
 	if len(l.ranges) > 0 {
 		return
 	}
@@ -78,17 +123,26 @@ func (n *node) supersedeLossLocked(off, end int64) {
 	}
 	n.flushErr.lost = nil
 	n.unpin()
+	if !wb.closed.Load() { // no flush follows a deletion or a restore
+		wb.tasks.Go(func() { _ = wb.saveLossRecord(n) }) // flushVolume tries again
+	}
 }
 
 // takeLoss returns the error of lost writes that no fsync has reported yet.
-func (n *node) takeLoss() error {
+func (f *file) takeLoss() error {
+	n := f.n
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	l := n.lossLocked()
-	if l == nil || l.reported {
+	if l == nil || l.reported || f.seenLoss == l {
 		return nil
 	}
-	l.reported = true
+	f.seenLoss = l
+	// The 9P door also syncs at a close, whose error Linux drops. So the next handle must report the loss again.
+	if door := f.cred.Door.Name; door != "9p" && !strings.HasSuffix(door, ":9p") {
+		l.reported = true
+		f.fs.writeback.outdateLossRecordLocked(n)
+	}
 	return l.err
 }
 

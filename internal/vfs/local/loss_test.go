@@ -71,3 +71,58 @@ func TestLateReplayEndsALoss(t *testing.T) {
 	r.wantsLost()
 	r.ok(f.Close())
 }
+
+// The record outlives its server, until the bytes that repair the file are stored.
+func TestLossSurvivesCrashes(t *testing.T) {
+	r := newRig(t, rigOptions{options: idle})
+	r.ok(r.create("good").Close())
+	ino, _ := r.loseTail()
+	crashAndOpen := func() vfs.File {
+		old := r.fs
+		t.Cleanup(func() { _ = old.Close(r.ctx) })
+		r.open(idle)
+		f, err := r.fs.Open(r.ctx, fsapi.Root, ino, rw)
+		r.ok(err)
+		t.Cleanup(func() { _ = f.Close() })
+		return f
+	}
+	rename := func() error { return r.fs.Rename(r.ctx, fsapi.Root, fsapi.RootIno, "new", fsapi.RootIno, "good", 0) }
+	r.fails(fsapi.Lost, crashAndOpen().Sync(r.ctx, false))
+
+	f := crashAndOpen()
+	r.ok(f.Sync(r.ctx, false)) // it has been reported
+	r.write(f, []byte("ta"), 4)
+	r.ok(f.Sync(r.ctx, false))
+	r.write(f, []byte("il"), 6) // the crash takes this
+	r.wantsLost()
+
+	f = crashAndOpen()
+	r.wantsLost("/new")
+	r.fails(fsapi.Lost, rename())
+	r.write(f, []byte("il"), 6)
+	r.ok(f.Sync(r.ctx, false))
+
+	crashAndOpen()
+	r.wantsLost()
+	r.ok(rename())
+}
+
+func TestRestoreEndsALoss(t *testing.T) {
+	r := newRig(t, rigOptions{options: idle})
+	r.put("/f", []byte("good"))
+	r.snapshot("s")
+	a := r.path("/f")
+	f, err := r.fs.Open(r.ctx, fsapi.Root, a.Ino, rw|vfs.OpenTrunc)
+	r.ok(err)
+	r.ok(f.Close())
+	r.ok(r.fs.ReportLoss(r.ctx, a.Ino, a.ContentVersion(), []vfs.StagedRange{{N: 9}}))
+	r.wantsLost("/f")
+	r.restore(local.RestoreRequest{Snapshot: "s", Path: "/f"})
+	r.ok(r.fs.Close(r.ctx))
+	r.open(idle)
+	r.wantsLost()
+	r.ok(r.meta.Settings(r.ctx, "lostwrites/", func(name string, _ []byte) bool {
+		t.Errorf("the record %s is left", name)
+		return true
+	}))
+}

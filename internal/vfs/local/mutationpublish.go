@@ -121,7 +121,7 @@ func (m *mutation) installChanged(u *inodeUse, seq kv.Seq) {
 		n.versionSeq.Add(1)
 	}
 	if u.overwritten {
-		n.supersedeLossLocked(0, fsapi.MaxFileSize)
+		m.fs.writeback.supersedeLossLocked(n, 0, fsapi.MaxFileSize)
 	}
 	if u.atimeSet {
 		n.in.Atime, n.dirtyAttrs = in.Atime, n.dirtyAttrs&^attrAtime

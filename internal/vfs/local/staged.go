@@ -11,6 +11,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/disk"
 )
 
 // A large write at another cluster node is staged: its bytes stay in that machine's buffer (package vfs/relay), and the leader
@@ -159,13 +160,13 @@ func (fs *FS) tryStageWrite(ctx context.Context, c *fsapi.Cred, n *node, g *vers
 	}
 	all := &fs.writeback.offloads
 	all.bytes.Add(p.N)
-	w := stagedWrite{StagedWrite: p, seq: all.lastSeq.Add(1), sizeBefore: n.in.Size, total: &all.bytes, byMount: c.Door.Role == fsapi.RoleMount}
+	w := stagedWrite{StagedWrite: p, seq: all.lastSeq.Add(1), sizeBefore: n.in.Size, total: &all.bytes, byMount: c.Door.Role == fsapi.RoleMount && !disk.IsDoor(c)}
 	n.staged = append(n.staged, w)
 	before := n.in.ContentVersion()
 	fs.writeback.recordWriteLocked(n, p.End(), c.Door.Name, c.Call.Write.Timestamp(fs.now()))
 	n.staged[len(n.staged)-1].version = n.in.ContentVersion()
 	if !appends {
-		n.supersedeLossLocked(p.Off, p.End())
+		fs.writeback.supersedeLossLocked(n, p.Off, p.End())
 	}
 	n.revalidateStableReadersLocked(before, p.Off, nil)
 	n.recordAppliedLocked(c, appendOff)

@@ -549,6 +549,9 @@ func (t *treeCopy) tryUpdateFile(ctx context.Context, n *node, g *versionGuard, 
 		changed, from = changed || did, end
 	}
 	if changed {
+		n.mu.Lock()
+		t.fs.writeback.supersedeLossLocked(n, 0, fsapi.MaxFileSize)
+		n.mu.Unlock()
 		t.counts.Changed++
 		t.fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: n.ino, Type: source.Type, Len: -1, Door: t.c.Door.Name})
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
@@ -66,6 +67,17 @@ func FindUnsaved(ctx context.Context, fs *FS, limit int) Unsaved {
 		}
 	}
 	return u
+}
+
+// CheckIntact returns fsapi.Lost, with some paths, while files lack writes of a mount.
+func (fs *FS) CheckIntact(ctx context.Context) error {
+	const namedFiles = 5
+	u := FindUnsaved(ctx, fs, namedFiles)
+	if u.LostFiles == 0 {
+		return nil
+	}
+	return fsapi.Errorf(fsapi.Lost, "%d files lack writes that were lost when a node failed, including %s: reconnect the client that wrote them, write them again, or delete them",
+		u.LostFiles, strings.Join(u.LostPaths, ", "))
 }
 
 // pinReferenced returns all nodes in use, which includes the dirty ones. The caller must unpin them.
