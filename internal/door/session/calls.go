@@ -57,6 +57,7 @@ var callTable = map[uint16]callSpec{
 	message.OpReopen:      idempotent(reopen).inGraceIf(always),
 	message.OpCommit:      idempotent(commit).inGraceIf(always),
 	message.OpReclaimed:   idempotent(finishReclaim).inGraceIf(always),
+	message.OpReportLoss:  idempotent(reportLoss).inGraceIf(always),
 	message.OpBye:         idempotent(bye).inGraceIf(always),
 	message.OpRenew:       idempotent(renew),
 	message.OpCommits:     idempotent(commitFiles),

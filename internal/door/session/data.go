@@ -359,3 +359,14 @@ func bye(_ context.Context, s *session, _ *message.Empty) (message.Message, erro
 	s.srv.running.Go(func() { s.srv.endSession(s, 0) })
 	return &message.Empty{}, nil
 }
+
+func reportLoss(ctx context.Context, s *session, q *message.Loss) (message.Message, error) {
+	if !isNode(s) {
+		return nil, errNotNode
+	}
+	ranges := make([]vfs.StagedRange, len(q.Ranges))
+	for i, r := range q.Ranges {
+		ranges[i] = vfs.StagedRange{Off: r.Off, N: r.N}
+	}
+	return &message.Empty{}, s.vol.Local.ReportLoss(ctx, q.Ino, q.Last, ranges)
+}

@@ -58,7 +58,9 @@ func (fs *FS) ReportLoss(ctx context.Context, ino fsapi.Ino, last fsapi.ContentV
 		l.ranges = appendRange(l.ranges, byteRange{ranges[i].Off, ranges[i].End()})
 	}
 	n.mu.Lock()
-	if n.gone || n.typ != fsapi.TypeRegular || len(l.ranges) == 0 || n.in.ContentVersion() == last {
+	wasWritten := n.in.Skew != 0 // a first write in the instant of the creation leaves the version as it is
+	hasAll := wasWritten && n.in.ContentVersion() == last
+	if hasAll || n.gone || n.typ != fsapi.TypeRegular || len(l.ranges) == 0 {
 		n.mu.Unlock()
 		return nil
 	}

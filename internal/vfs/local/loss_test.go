@@ -107,6 +107,30 @@ func TestLossSurvivesCrashes(t *testing.T) {
 	r.ok(rename())
 }
 
+// The 9P door syncs and closes a file at once, and its client hears of no error.
+func TestCloseAfterFailedSyncKeepsTheData(t *testing.T) {
+	r := newRig(t, rigOptions{options: idle})
+	bad := &failing{err: fsapi.Errorf(fsapi.NoSpace, "injected")}
+	r.drive.Fail = bad.hook
+	r.ok(r.create("good").Close())
+	f, data := r.create("new"), noise(1, 2<<20)
+	r.write(f, data, 0)
+	bad.on.Store(true)
+	r.fails(fsapi.NoSpace, f.Sync(r.ctx, false))
+	r.ok(f.Close())
+	r.fails(fsapi.NoSpace, r.fs.Rename(r.ctx, fsapi.Root, fsapi.RootIno, "new", fsapi.RootIno, "good", 0))
+	if u := local.FindUnsaved(r.ctx, r.fs, 1); u.Err == nil || !slices.Equal(u.Paths, []string{"/new"}) {
+		t.Errorf("unsaved: %+v", u)
+	}
+	bad.on.Store(false)
+	r.ok(r.fs.Close(r.ctx))
+	r.open(idle)
+	f, err := r.fs.Open(r.ctx, fsapi.Root, f.Ino(), vfs.OpenRead)
+	r.ok(err)
+	r.wants(f, data)
+	r.ok(f.Close())
+}
+
 func TestRestoreEndsALoss(t *testing.T) {
 	r := newRig(t, rigOptions{options: idle})
 	r.put("/f", []byte("good"))

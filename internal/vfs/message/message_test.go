@@ -18,7 +18,7 @@ func all() []Message {
 		&Rename{}, &Open{}, &Xattr{}, &Octets{}, &Texts{}, &StatFS{}, &Batch{}, &Attrs{}, &DirName{}, &Range{}, &Write{}, &Written{},
 		&Flush{}, &Sync{}, &Allocate{}, &Number{}, &CopyRange{}, &Lock{}, &ReadDir{}, &Entries{}, &Reopen{}, &ReopenToken{}, &Changes{}, &Committed{}, &Locate{}, &Located{}, &StageWrite{}, &WriteID{}, &Resend{},
 		&LookupReply{}, &BatchReply{}, &Arrive{}, &Admitted{}, &Ack{}, &HardLinks{}, &CachedResult{},
-		&Enroll{}, &Enrolled{}, &NFSClient{}, &Claim{}, &NFSClientNotice{}, &WriteBack{},
+		&Enroll{}, &Enrolled{}, &NFSClient{}, &Claim{}, &NFSClientNotice{}, &WriteBack{}, &Loss{},
 		&MknodReply{}, &InoRequest{}, &InoGrant{}, &Deferred{}, &Applied{}, &Batches{}, &BatchesReply{},
 	}
 }

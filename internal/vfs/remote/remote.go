@@ -136,6 +136,7 @@ type FS struct {
 	dirLease          dirLease
 	lockHolders       lockHolders
 	nfsClients        nfsClients
+	lossReports       lossReports
 	endingSession     atomic.Bool // Close ends the session: a connection that is lost then is not made again
 	hasRoamingClients atomic.Bool // message.Hello.HasRoamingClients
 	cachedOpens       cachedOpens
@@ -219,7 +220,7 @@ func (fs *FS) Close(ctx context.Context) error {
 // without loss or delay.
 func (fs *FS) Idle() bool {
 	unknown, _ := fs.dirLease.pending()
-	unknown += fs.abandoned.count() + int(fs.nfsClients.count.Load())
+	unknown += fs.abandoned.count() + int(fs.nfsClients.count.Load()) + len(fs.lossReports.pending())
 	fs.cachedOpens.mu.Lock()
 	small := len(fs.cachedOpens.all)
 	fs.cachedOpens.mu.Unlock()

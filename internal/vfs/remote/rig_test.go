@@ -39,9 +39,10 @@ type rig struct {
 	records records
 	key     string // of the next server
 	// confirm is session.Options.ConfirmLeadership of the next server.
-	confirm func() func(context.Context) error
-	outages *local.Outages
-	log     *slog.Logger // of the next server; nil: none
+	confirm  func() func(context.Context) error
+	outages  *local.Outages
+	log      *slog.Logger  // of the next server; nil: none
+	flushAge time.Duration // of the next server; 0: the default
 	// through, if set, changes the volume as the sessions of the next server get it.
 	through func(*session.Volume)
 	renamed bool            // the volume has another name since the last start
@@ -111,8 +112,8 @@ func (r *rig) start() {
 	r.ok(err)
 	var srv *session.Server
 	local, err := local.New(local.Options{
-		Outages: r.outages,
-		Meta:    r.meta, Blob: local.AdaptBlobStore(r.blob), Volume: r.vol.ID, StartInGrace: len(there) > 0,
+		Outages: r.outages, FlushAge: r.flushAge,
+		Meta: r.meta, Blob: local.AdaptBlobStore(r.blob), Volume: r.vol.ID, StartInGrace: len(there) > 0,
 		OnLockConflict: func(o vfs.LockOwner, ino fsapi.Ino) { srv.NoteLockContention(o, ino) },
 		StoreStaged:    r.node.Store(r.blob), Locate: relaytest.Locate(r.blob),
 	})

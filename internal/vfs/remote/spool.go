@@ -91,6 +91,7 @@ func (s *Unsaved) recordLost(list []UnsavedInode, err error) {
 	for _, u := range list {
 		s.fs.o.Log.Warn("a file lacks changes that were not synced", "inode", u.Ino, "err", err)
 		s.fs.Losses.Record(Loss{Ino: u.Ino, Err: err, Content: len(u.Writes) > 0, Kept: isDoor})
+		s.fs.lossReports.add(&u)
 		for _, name := range u.Names {
 			s.fs.Losses.Record(Loss{Ino: name.Dir, Err: err})
 		}
