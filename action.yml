@@ -24,6 +24,9 @@ inputs:
     default: "false"
   options:
     description: Mount options as of mount(8), such as noexec,noatime.
+  outage-minutes:
+    description: How long programs, and the end of the job, wait for a bucket that is unreachable or refuses the credentials. The job then fails.
+    default: "10"
   version:
     description: "Release of Strake to fetch, as vX.Y.Z. Default: the release that this action is of, or else the strake that is installed."
   binary:

@@ -6,6 +6,8 @@ const os = require('node:os')
 const path = require('node:path')
 const { Failure, input, output, save, say, warning, mask, run } = require('./runner')
 const { Server } = require('./server')
+const { expiryWarning } = require('./expiry')
+const watchdog = require('./watchdog')
 const release = require('./release')
 const role = require('./role')
 
@@ -21,14 +23,12 @@ run(async () => {
   save('bucket', asked.bucket)
   save('readonly', asked.readOnly)
   save('mount', mount)
+  save('outagems', asked.outageMs)
   const server = new Server(dir, await release.strake(dir))
 
   const env = asked.role ? await role.environment(asked.role, asked.bucket, dir) : process.env
-  if (asked.bucket.startsWith('s3:') && env.AWS_SESSION_TOKEN) {
-    warning(
-      'AWS_SESSION_TOKEN: these credentials expire, by default after an hour, and nothing can be saved after that. Set the input "role", with which the action renews them',
-    )
-  }
+  const expiry = expiryWarning(asked.bucket, env)
+  if (expiry) warning(expiry)
 
   const file = path.join(dir, 'password')
   fs.writeFileSync(file, password + '\n', { mode: 0o600 })
@@ -42,6 +42,7 @@ run(async () => {
     fs.rmSync(file)
   }
   save('started', 'true')
+  if (!asked.readOnly) watchdog.start(server, asked.outageMs) // reads time out by themselves
   fs.mkdirSync(mount, { recursive: true })
   if (asked.volume && !asked.readOnly) {
     const { volumes } = JSON.parse(server.strake('volume', 'list', '--json'))
@@ -77,6 +78,8 @@ function checked(password) {
   const readOnly = { true: true, false: false, '': false }[input('read-only').toLowerCase()]
   if (readOnly === undefined) throw new Failure(`read-only: "${input('read-only')}" is neither true nor false`)
   if (input('role') && !bucket.startsWith('s3:')) throw new Failure('role: it is for buckets with s3://')
+  const outageMs = Number(input('outage-minutes') || 10) * 60_000
+  if (!(outageMs > 0)) throw new Failure(`outage-minutes: "${input('outage-minutes')}" is not a number above 0`)
   let at = input('path')
   if (at === '~' || at.startsWith('~/')) at = path.join(os.homedir(), at.slice(1))
   if (at) at = path.resolve(process.env.GITHUB_WORKSPACE || '.', at)
@@ -84,7 +87,15 @@ function checked(password) {
     throw new Failure(`path: ${at} is a file; a directory is needed to mount at`)
   if (at && at === process.env.GITHUB_WORKSPACE)
     throw new Failure('path: that is the workspace itself, whose files would be hidden: choose a directory below it')
-  return { bucket, role: input('role'), readOnly, path: at, volume: input('volume'), options: input('options') }
+  return {
+    bucket,
+    role: input('role'),
+    readOnly,
+    outageMs,
+    path: at,
+    volume: input('volume'),
+    options: input('options'),
+  }
 }
 
 // machine fails where nothing can be mounted.

@@ -11,10 +11,10 @@ run(async () => {
   const dir = saved('dir')
   if (!dir) return // it failed before there was anything to save
   const server = new Server(dir)
-  const crashed = server.ended()
+  const crashed = server.ended() && !fs.existsSync(server.abandoned)
   const bucket = saved('bucket')
   const readOnly = saved('readonly') === 'true'
-  const whole = await server.stop(() => say(`saving to ${bucket} …`))
+  const whole = await server.stop(Number(saved('outagems')), left => say(`saving to ${bucket} … ${left}`))
   const complaint = whole ? '' : server.complaint()
   tidy(dir, saved('mount'))
   if (!saved('started')) return // the step has said why, and nobody could write
@@ -41,7 +41,7 @@ function tidy(dir, mount) {
     const [program, ...args] = process.getuid() === 0 ? ['umount', '-l'] : ['fusermount3', '-u', '-z']
     spawnSync(program, [...args, mount])
   }
-  for (const name of ['data', 'release', 'password', 'aws', 'log', 'pid', 'exit'])
+  for (const name of ['data', 'release', 'password', 'aws', 'log', 'pid', 'exit', 'stopping', 'abandoned'])
     fs.rmSync(path.join(dir, name), { recursive: true, force: true })
   for (const empty of [path.join(dir, 'files'), dir]) {
     try {

@@ -18,6 +18,8 @@ class Server {
     this.log = path.join(dir, 'log')
     this.pid = path.join(dir, 'pid')
     this.exit = path.join(dir, 'exit')
+    this.stopping = path.join(dir, 'stopping')
+    this.abandoned = path.join(dir, 'abandoned')
   }
 
   // start returns when the server is ready. The shell outlives this process, and
@@ -68,8 +70,40 @@ class Server {
     return fs.existsSync(this.exit)
   }
 
+  // serving reports whether the server runs, and has not been told to stop.
+  serving() {
+    return fs.existsSync(this.pid) && !this.ended() && !fs.existsSync(this.stopping)
+  }
+
+  // abandon kills a server that cannot save. Its mount stays, so that later writes fail
+  // and do not go to the directory below it.
+  abandon(why) {
+    const advice = 'Check the bucket and its credentials, and run the job again.'
+    fs.writeFileSync(this.abandoned, `the bucket was unusable for longer than "outage-minutes". ${advice}\n${why}`)
+    this.signal('SIGKILL')
+  }
+
+  // signal reports whether the server was there to get it.
+  signal(name) {
+    const pid = Number(this.read(this.pid))
+    try {
+      return pid > 0 && process.kill(pid, name)
+    } catch {
+      return false
+    }
+  }
+
+  // unsaved is the last report of a stopping server: what is left, and the error that keeps it, if any.
+  unsaved() {
+    const lines = this.read(this.log).split('\n')
+    const report = lines.findLast(line => line.includes(' end_now=')) || ''
+    const what = / loses (.*)" end_now=/.exec(report)?.[1] || ''
+    return { what, bytes: Number(/^(\d+) bytes/.exec(what)?.[1] || 0), why: / why=(.*)/.exec(report)?.[1] || '' }
+  }
+
   // complaint is what the server said last about why it ended.
   complaint() {
+    if (fs.existsSync(this.abandoned)) return this.read(this.abandoned)
     const said = this.read(this.log).split('\n')
     const last = said.findLastIndex(line => line.startsWith('strake: '))
     if (last >= 0)
@@ -86,18 +120,26 @@ class Server {
   }
 
   // stop ends the server, which saves everything first, and reports whether it could.
-  // It calls waiting each half minute.
-  async stop(waiting) {
-    const pid = Number(this.read(this.pid))
-    if (!pid) return false
+  // It gives up after outageMs of errors without progress. It calls waiting with what is
+  // left after five seconds, and then each half minute: GitHub may end the step at any time.
+  async stop(outageMs, waiting) {
+    if (!this.read(this.pid)) return false
+    fs.writeFileSync(this.stopping, '')
+    let lastWell = performance.now()
+    let lastBytes = 0
     for (let tenths = 0; !this.ended(); tenths++) {
-      try {
-        process.kill(pid, tenths === 0 ? 'SIGTERM' : 0)
-      } catch {
+      if (!this.signal(tenths === 0 ? 'SIGTERM' : 0)) {
         await sleep(500) // the shell notes the end after it
-        return this.read(this.exit).trim() === '0'
+        break
       }
-      if (tenths % 300 === 299) waiting()
+      if (tenths % 10 === 0) {
+        const { what, bytes, why } = this.unsaved()
+        const left = [what, why].filter(Boolean).join(': ')
+        if (!why || bytes < lastBytes) lastWell = performance.now()
+        else if (performance.now() - lastWell >= outageMs) this.abandon(`Lost: ${left}`)
+        lastBytes = bytes
+        if (tenths % 300 === 50) waiting(left)
+      }
       await sleep(100)
     }
     return this.read(this.exit).trim() === '0'

@@ -189,6 +189,7 @@ func TestBadInput(t *testing.T) {
 		{"bucket", "my-bucket", `bucket: "my-bucket" is not a URL`},
 		{"password", "", "password: it is empty"},
 		{"read-only", "maybe", `read-only: "maybe" is neither true nor false`},
+		{"outage-minutes", "soon", `outage-minutes: "soon" is not a number`},
 		{"role", role, "role: it is for buckets with s3://"},
 		{"path", ".", "the workspace itself"},
 		{"binary", "missing", "is not a program"},
