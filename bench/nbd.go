@@ -59,3 +59,30 @@ func measureNBD(m *machine, socket string) error {
 	}
 	return nil
 }
+
+// nbdFlushGroup compares two builds under a guest that flushes all the time.
+func nbdFlushGroup() group {
+	return group{
+		name: "flush", run: measureNBDFlushes,
+		pair: versionPair(func(o *options) *subject { return &subject{command: o.serve} }),
+		measures: []measure{
+			{name: "nbd-flush-1", what: "NBD: 4 KiB writes, one at a time, with a flush after each", unit: "/s", min: 0.9},
+			{name: "nbd-flush-2", what: "with a flush after every second", unit: "/s", min: 0.9},
+		},
+	}
+}
+
+func measureNBDFlushes(m *machine) error {
+	if _, err := m.strake("device", "create", "disk", "128MiB"); err != nil {
+		return err
+	}
+	for _, writes := range []string{"1", "2"} {
+		j, err := runFio(m, "--ioengine=nbd", "--uri=nbd+unix:///disk?socket="+m.dir+"/data/run/nbd.sock", "--size=128M", "--refill_buffers=1",
+			"--rw=randwrite", "--bs=4k", "--iodepth=1", "--time_based=1", "--runtime=3", "--fsync="+writes, "--randseed="+writes)
+		if err != nil {
+			return err
+		}
+		m.value("nbd-flush-"+writes, j.Write.IOPS)
+	}
+	return nil
+}

@@ -14,6 +14,7 @@ func versionGroups() []group {
 	return []group{
 		versionGroup("own", "the server's own mount", func(o *options) *subject { return &subject{command: o.serve} }),
 		versionGroup("remote", "a mount over the network", func(*options) *subject { return &subject{setup: oneMount} }),
+		nbdFlushGroup(),
 	}
 }
 
@@ -22,22 +23,27 @@ func versionGroup(name, where string, newSubject func(*options) *subject) group 
 	return group{
 		name: name,
 		run:  func(m *machine) error { return m.createAndWrite(name) },
-		pair: func(o *options) [2]*subject {
-			withOther := *o
-			withOther.strake = o.other
-			own, other := newSubject(o), newSubject(&withOther)
-			own.name, other.name = ownName, referenceName
-			other.prepare = func(m *machine) error {
-				m.o = &withOther
-				return nil
-			}
-			return [2]*subject{own, other}
-		},
+		pair: versionPair(newSubject),
 		measures: []measure{
 			{name: name + "-create", what: "files of 4 KiB in a new directory, on " + where, unit: "files/s", min: bar},
 			{name: name + "-create-old", what: "the same in the top directory, of which no mount has a lease", unit: "files/s", min: bar},
 			{name: name + "-write", what: "sequential write with a final fsync", unit: "MiB/s", min: bar},
 		},
+	}
+}
+
+// versionPair returns the subjects of this build and of the other.
+func versionPair(newSubject func(*options) *subject) func(*options) [2]*subject {
+	return func(o *options) [2]*subject {
+		withOther := *o
+		withOther.strake = o.other
+		own, other := newSubject(o), newSubject(&withOther)
+		own.name, other.name = ownName, referenceName
+		other.prepare = func(m *machine) error {
+			m.o = &withOther
+			return nil
+		}
+		return [2]*subject{own, other}
 	}
 }
 
