@@ -28,6 +28,11 @@ func dial(t *testing.T, data string) peer {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return attach(t, c)
+}
+
+func attach(t *testing.T, c net.Conn) peer {
+	t.Helper()
 	t.Cleanup(func() { c.Close() })
 	b := nbd.AppendClientFlags(nil, nbd.FixedNewstyle|nbd.NoZeroes)
 	if _, err := c.Write(nbd.AppendOption(b, nbd.OptExportName, []byte("disk"))); err != nil {

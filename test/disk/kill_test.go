@@ -18,6 +18,7 @@ import (
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/daemon"
 	"github.com/strakefs/strake/test/harness"
@@ -87,6 +88,7 @@ func TestKill(t *testing.T) {
 			}
 		}
 		disk.check(t, dial(t, data))
+		release(t, data)
 		var work sync.WaitGroup
 		for i := range writers {
 			c := dial(t, data)
@@ -108,3 +110,11 @@ func TestKill(t *testing.T) {
 }
 
 func socket(data string) string { return filepath.Join(data, "run", "nbd.sock") }
+
+// release tells the server that the disk's earlier clients will not return.
+func release(t *testing.T, data string) {
+	t.Helper()
+	if _, err := client.Invoke(t.Context(), client.Dial("", "", data), apiv1.ReleaseDevice, api.DeviceChange{Name: "disk"}); err != nil {
+		t.Fatal(err)
+	}
+}

@@ -125,6 +125,14 @@ func restartUnderDisk(w *world, s step) error {
 		}
 	}
 	f.data = patched(f.data, s.off, got)
+	if !bytes.Equal(got, data) && d.attached(netfs.Disk.Flush) == nil {
+		return violated("disk", "one client at an address has taken the error of another")
+	}
+	if mayFail {
+		if err := post(w.front, "/v1/admin/devices/release", api.DeviceChange{Volume: w.volumeName, Name: diskName}); err != nil {
+			return err
+		}
+	}
 	if err := d.attached(netfs.Disk.Flush); err != nil {
 		return violated("disk", "a loss is reported again: %v", err)
 	}

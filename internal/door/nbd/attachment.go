@@ -27,25 +27,25 @@ type attachment struct {
 	leaving atomic.Bool   // the client has disconnected
 	left    chan struct{} // closed when the device is free of this connection
 
-	// syncing is held shared by the client's syncs, and exclusively by the door's own. The latter may consume the
-	// handle's report of a write-back error, which no flush must pass before it is in failure.
-	syncing     sync.RWMutex
-	failure     atomic.Pointer[error] // fails the next flush; nil: none
-	unconfirmed atomic.Bool           // a sync has failed, and the client may not know yet
-	written     atomic.Uint64         // counts the changes that were acknowledged without a sync; grows under mu
+	// syncing is held shared by each sync until its error is recorded: see awaitOtherSyncs.
+	syncing sync.RWMutex
+	// reporting is held from taking failure until its reply is sent, so that no successful flush overtakes that.
+	reporting sync.Mutex
+	failure   atomic.Pointer[error] // fails the next flush; nil: none
+	lost      atomic.Bool           // writes of this connection may be lost, so its mark stays set
+	written   atomic.Uint64         // counts the changes that were acknowledged without a sync; grows under mu
+	flushed   atomic.Uint64         // the value of written up to which all changes are durable; grows under mu
 
 	mu        sync.Mutex      // held while the record is stored; taken after syncing
 	record    disk.Attachment // Unflushed is true only if that is known to be durable
 	supported bool            // the volume stores attachments
-	losses    []disk.ID       // earlier attachments that may have lost this client's writes
-	flushed   uint64          // the value of written up to which all changes are durable
 	clearDebt time.Time       // see mayClearNowLocked
 	idle      *time.Timer     // calls settle
 	closed    bool
 }
 
 var errLostWrites = fsapi.Errorf(fsapi.IO,
-	"writes that were not flushed may have been lost when a server failed: restart the guest, or check the disk's file system")
+	"writes that were not flushed may have been lost when a server failed: stop the guest, run 'strake nbd release' for the disk, and start the guest again")
 
 // register stores the attachment, and finds the losses that its client must learn of. The device must be locked. It returns
 // fsapi.Busy if the device is exclusive to another client. A client that asks for durable writes has lost none.
@@ -75,7 +75,7 @@ func (a *attachment) register(durable bool) error {
 func (a *attachment) findLosses(others []disk.State) (err error) {
 	atRisk := func(s disk.State) bool {
 		here := a.table.find(a.key, s.ID)
-		coveredByFlush := s.Connected && here != nil && !here.unconfirmed.Load() // it shares this connection's fate
+		coveredByFlush := s.Connected && here != nil && !here.lost.Load() // it shares this connection's fate
 		return s.HasUnflushedWritesOf(a.record.Client) && !coveredByFlush
 	}
 	// A connection at another node is now syncing, or losing its lock with its session. One that does neither in time
@@ -88,13 +88,8 @@ func (a *attachment) findLosses(others []disk.State) (err error) {
 			return err
 		}
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for _, s := range others {
-		if atRisk(s) {
-			a.losses = append(a.losses, s.ID)
-			a.failure.Store(new(errLostWrites))
-		}
+	if slices.ContainsFunc(others, atRisk) {
+		a.failure.Store(new(errLostWrites))
 	}
 	return nil
 }
@@ -107,22 +102,16 @@ func (a *attachment) applyLocked(op disk.Op) error {
 		}
 		a.supported = true
 	}
-	return disk.Apply(a.ctx, a.fs, a.file.Ino(), disk.Update{Op: op, Attachment: a.record, Losses: a.losses})
+	return disk.Apply(a.ctx, a.fs, a.file.Ino(), disk.Update{Op: op, Attachment: a.record})
 }
 
-// acknowledgeLosses lets the volume forget the losses that a flush has reported. Call it when the client's next flush or
-// its disconnect shows that the reply has arrived: a client repeats a flush whose reply was lost.
-func (a *attachment) acknowledgeLosses() {
+// noteDisconnect handles CmdDisc. After an error on the very connection that has lost writes, that proves that the right
+// client has been told. It proves nothing about the losses of other connections.
+func (a *attachment) noteDisconnect() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.failure.Load() != nil {
-		return
-	}
-	if a.unconfirmed.Swap(false) && a.markIsStaleLocked() {
-		a.clearLocked()
-	}
-	if a.losses != nil && a.applyLocked(disk.OpAcknowledge) == nil { // otherwise they are reported once more
-		a.losses = nil
+	if a.failure.Load() == nil {
+		a.lost.Store(false)
 	}
 }
 

@@ -1,9 +1,11 @@
 package nbd
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"net"
+	"runtime"
 	"sync/atomic"
 	"testing"
 
@@ -32,6 +34,7 @@ func (fs *lossy) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags v
 
 func (f lossyFile) Sync(ctx context.Context, dataOnly bool) error {
 	if f.fs.lost.Swap(false) {
+		runtime.Gosched() // lets a concurrent Sync return first
 		return fsapi.Lost
 	}
 	return f.File.Sync(ctx, dataOnly)
@@ -45,10 +48,11 @@ func TestRecordAfterDisconnect(t *testing.T) {
 		wantOp        disk.Op
 		wantUnflushed bool
 	}{
-		"closed":                    {false, func(*peer) {}, disk.OpDetach, false},
-		"broken within a request":   {false, func(p *peer) { p.say([]byte{0x25}) }, disk.OpSet, false},
-		"closed after a loss":       {true, func(*peer) {}, disk.OpSet, true},
-		"disconnected after a loss": {true, func(p *peer) { p.send(nbd.CmdDisc, 0, 0, 0, nil) }, disk.OpDetach, false},
+		"closed":                     {false, func(*peer) {}, disk.OpDetach, false},
+		"broken within a request":    {false, func(p *peer) { p.say([]byte{0x25}) }, disk.OpSet, false},
+		"closed after a loss":        {true, func(*peer) {}, disk.OpSet, true},
+		"closed after a later flush": {true, func(p *peer) { p.do(nbd.CmdFlush, 0, 0, 0, nil) }, disk.OpSet, true},
+		"disconnected after a loss":  {true, func(p *peer) { p.send(nbd.CmdDisc, 0, 0, 0, nil) }, disk.OpDetach, false},
 	} {
 		fs := &lossy{gated: gated{FS: model.New(model.Options{})}}
 		r := newRigOf(t, nil, fs)
@@ -70,6 +74,23 @@ func TestRecordAfterDisconnect(t *testing.T) {
 		r.ok(json.Unmarshal(value, &last))
 		if last.Op != c.wantOp || last.Attachment.Unflushed != c.wantUnflushed {
 			t.Errorf("%s: the last update is %+v", name, last)
+		}
+	}
+}
+
+// Of concurrent flushes after a loss, the first reply is the error: the connection may break before the second.
+func TestNoFlushOvertakesTheError(t *testing.T) {
+	const flushes = 8
+	fs := &lossy{gated: gated{FS: model.New(model.Options{})}}
+	p := newRigOf(t, nil, fs).attach("disk", false)
+	flush := nbd.Request{Command: nbd.CmdFlush}
+	for range 100 {
+		p.do(nbd.CmdWrite, 0, 0, 1, []byte{1})
+		fs.lost.Store(true)
+		p.say(bytes.Repeat(flush.Append(nil), flushes))
+		replies := p.read(flushes * nbd.SimpleSize)
+		if _, e, err := nbd.ParseSimple(replies[:nbd.SimpleSize]); e != nbd.EIO || err != nil {
+			t.Fatalf("the first reply is %d, %v", e, err)
 		}
 	}
 }

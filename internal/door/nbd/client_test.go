@@ -53,7 +53,7 @@ func newRigOf(t *testing.T, secure *tls.Config, main vfs.FS) *rig {
 	t.Helper()
 	r := &rig{T: t, volumes: volumes{main, model.New(model.Options{})}, log: &bytes.Buffer{}}
 	for _, fs := range []vfs.FS{r.main, r.other} {
-		r.ok(Create(t.Context(), fs, "disk", diskSize))
+		r.ok(Create(t.Context(), fs, "disk", diskSize, false))
 	}
 	r.door = New(Options{Volumes: r.volumes, Log: slog.New(slog.NewTextHandler(r.log, nil))})
 	r.at = filepath.Join(t.TempDir(), "s")

@@ -61,13 +61,13 @@ func changing(do func(r *request) error) func(*request, *window.Piece) {
 func (r *request) finishChange() error {
 	dev := r.s.dev
 	if r.Flags&nbd.FlagFUA != 0 || dev.shared.Load() {
-		return dev.attachment.syncChange()
+		return dev.attachment.sync()
 	}
 	if dev.attachment.noteWrite() != nil { // the volume is full, or its leader is of an earlier release
-		return dev.attachment.syncChange()
+		return dev.attachment.sync()
 	}
 	if dev.shared.Load() { // a connection has just arrived at another node, and waits until the mark is cleared
-		return dev.attachment.syncChange()
+		return dev.attachment.sync()
 	}
 	return nil
 }
@@ -76,7 +76,7 @@ func (r *request) finishChange() error {
 // protocol does not require that, but they would otherwise need a separate commit.
 func (r *request) flush(*window.Piece) {
 	r.after.Wait()
-	r.reply(r.s.dev.attachment.flush(r.failure))
+	r.s.dev.attachment.flush(r.failure, r.reply)
 }
 
 // write reads the payload of a CmdWrite in pieces, and has a worker write each while the next arrives. r.parts

@@ -50,7 +50,7 @@ func (c *conn) Serve() error {
 	err = newSession(c, dev).serve()
 	clientLeft := err == nil
 	if clientLeft {
-		dev.attachment.acknowledgeLosses()
+		dev.attachment.noteDisconnect()
 	}
 	// A client that is killed closes its connection. One whose connection was reset or has timed out may still run.
 	mayReturn := !clientLeft && (c.d.stopping.Load() || !errors.Is(err, io.EOF))

@@ -158,8 +158,9 @@ func Release(ctx context.Context, fs vfs.FS, name string) error {
 	return disk.Apply(ctx, fs, a.Ino, disk.Update{Op: disk.OpRelease})
 }
 
-// Create creates a sparse device of size bytes. It returns fsapi.Exist if the name is taken.
-func Create(ctx context.Context, fs vfs.FS, name string, size int64) error {
+// Create creates a sparse device of size bytes, in one transaction with its Device.Exclusive. It returns fsapi.Exist if the
+// name is taken.
+func Create(ctx context.Context, fs vfs.FS, name string, size int64, exclusive bool) error {
 	if err := checkName(name); err != nil {
 		return err
 	}
@@ -176,18 +177,22 @@ func Create(ctx context.Context, fs vfs.FS, name string, size int64) error {
 	if err != nil {
 		return err
 	}
-	_, f, err := fs.Create(ctx, cred, dir.Ino, name, vfs.NewNode{Mode: 0o600}, vfs.OpenWrite|vfs.OpenExcl)
-	if errors.Is(err, fsapi.Exist) {
+	file := path.Join("/", disk.Dir, name)
+	ops := []vfs.Op{
+		{Kind: vfs.OpPut, Path: file, Mode: 0o600, IfAbsent: true},
+		{Kind: vfs.OpSetattr, Path: file, Set: vfs.SetAttr{Size: &size}},
+	}
+	if exclusive {
+		ops = append(ops, vfs.Op{Kind: vfs.OpXattr, Path: file, To: disk.ExclusiveXattr, Data: []byte("1")})
+	}
+	_, err = fs.Batch(ctx, cred, ops)
+	if errors.Is(err, fsapi.Precondition) {
 		return fsapi.Errorf(fsapi.Exist, "there is a device %q already", name)
 	}
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }()
-	if err := f.Truncate(ctx, size); err != nil {
-		return errors.Join(err, fs.Unlink(ctx, cred, dir.Ino, name))
-	}
-	return f.Sync(ctx, false)
+	return vfs.SyncDir(ctx, fs, cred, dir.Ino)
 }
 
 // Resize sets a device's size in bytes. Clients see the new size when they next attach. Shrinking an attached

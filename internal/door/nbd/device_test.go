@@ -24,7 +24,7 @@ func (fs failingDirSync) OpenDir(ctx context.Context, c *fsapi.Cred, ino fsapi.I
 
 func TestRemoveSyncs(t *testing.T) {
 	fs := model.New(model.Options{})
-	if err := Create(t.Context(), fs, "disk", 1); err != nil {
+	if err := Create(t.Context(), fs, "disk", 1, false); err != nil {
 		t.Fatal(err)
 	}
 	if err := Remove(t.Context(), failingDirSync{fs}, "disk", false); !errors.Is(err, fsapi.IO) {
@@ -48,5 +48,16 @@ func TestLockForRestore(t *testing.T) {
 	r.attach("disk", true)
 	if _, err := LockForRestore(t.Context(), r.main, "/"); !errors.Is(err, fsapi.Busy) {
 		t.Errorf("with the disk attached: %v", err)
+	}
+}
+
+// A disk that cannot be marked exclusive is not created. The model is such a volume.
+func TestCreateIsAtomic(t *testing.T) {
+	fs := model.New(model.Options{})
+	if err := Create(t.Context(), fs, "disk", diskSize, true); err == nil {
+		t.Fatal("the model has taken the mark")
+	}
+	if list, err := List(t.Context(), fs); len(list) > 0 || err != nil {
+		t.Errorf("the disks are %v, %v", list, err)
 	}
 }

@@ -15,11 +15,12 @@
 //
 // A client that reconnects after a crash does not repeat acknowledged writes, so its next flush must fail if they may
 // be lost (D6). Before a connection acknowledges an unsynced write, it durably marks its disk.Attachment as unflushed. A
-// flush, a pause or a disconnect syncs the device and clears the mark. A mark without a connection is a loss: it fails the
-// first flush of each new connection of that client, until one of them shows that the client has the error.
+// flush, a pause or a disconnect syncs the device and clears the mark. A mark without a connection is a loss.
 //
-// The protocol does not distinguish a reconnect from a new attachment, so clients are told apart by process or address
-// (disk.Client). With the export name NAME:durable every write is synced, and a crash causes no error.
+// The protocol names no clients, confirms no replies, and does not distinguish a reconnect from a new attachment. So a
+// loss fails the first flush of every new connection, unless that is proven to be of another client (disk.Client.Direct).
+// Reporting it does not end it, since the reply may be lost or reach the wrong client: Release does. With the export name
+// NAME:durable every write is synced, and a crash causes no error.
 //
 // # Memory
 //

@@ -3,6 +3,7 @@ package nbd
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -36,23 +37,24 @@ func (a *attachment) noteWrite() error {
 	return nil
 }
 
-// flush handles CmdFlush. atArrival is a.failure when the request was read: all flushes that the client has sent before
-// it could know of a failure report it.
-func (a *attachment) flush(atArrival *error) error {
+// flush handles CmdFlush, and calls reply once. atArrival is a.failure when the request was read: all flushes that the
+// client has sent before it could know of a failure report it.
+func (a *attachment) flush(atArrival *error, reply func(error)) {
 	err := a.sync()
 	if errno(err) == nbd.ESHUTDOWN { // the client repeats the flush at the next server
-		return err
+		reply(err)
+		return
 	}
+	a.reporting.Lock()
+	defer a.reporting.Unlock()
 	switch failure := a.failure.Swap(nil); {
 	case failure != nil: // before err, which may be the volume's report of the same loss
-		return *failure
+		reply(*failure)
 	case atArrival != nil:
-		return *atArrival
-	case err != nil:
-		return err
+		reply(*atArrival)
+	default:
+		reply(err)
 	}
-	a.acknowledgeLosses()
-	return nil
 }
 
 // sync makes the device durable for a request, whose reply must carry the error. It covers all connections to the device.
@@ -62,13 +64,7 @@ func (a *attachment) sync() error {
 	for i, other := range all {
 		written[i] = other.written.Load()
 	}
-	a.syncing.RLock()
-	err := a.file.Sync(a.ctx, true)
-	if err != nil {
-		a.unconfirmed.Store(true)
-	}
-	a.syncing.RUnlock()
-	if err != nil {
+	if err := a.syncFile(a.ctx); err != nil {
 		return err
 	}
 	for i, other := range all {
@@ -77,37 +73,47 @@ func (a *attachment) sync() error {
 	return nil
 }
 
-// syncChange is sync for a single change. An error may concern earlier changes too, so the next flush repeats it.
-func (a *attachment) syncChange() error {
-	err := a.sync()
-	if err == nil {
-		return nil
+// syncFile syncs the connection's handle. A loss also fails the next flush of each connection that it may concern.
+// After any other error the volume still has the data, and a later sync stores it or fails too.
+func (a *attachment) syncFile(ctx context.Context) error {
+	a.syncing.RLock()
+	err := a.file.Sync(ctx, true)
+	if errors.Is(err, fsapi.Lost) {
+		a.noteLoss(err)
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.flushed < a.written.Load() {
-		a.failure.Store(new(err))
-	}
+	a.syncing.RUnlock()
+	a.awaitOtherSyncs()
 	return err
 }
 
-// syncUnasked is a sync that answers no request. It leaves a write-back error for the client's next flush.
-func (a *attachment) syncUnasked(ctx context.Context) error {
+// awaitOtherSyncs waits for the handle's concurrent syncs: it reports a loss to only one of them.
+func (a *attachment) awaitOtherSyncs() {
+	if !slices.ContainsFunc(a.table.of(a.key), (*attachment).hasUnflushedWrites) { // durable writes stay independent
+		return
+	}
 	a.syncing.Lock()
 	defer a.syncing.Unlock()
-	err := a.file.Sync(ctx, true)
-	if onlyDelayed := ctx.Err() != nil || errors.Is(err, fsapi.CodeOutage); err != nil && !onlyDelayed {
-		a.failure.Store(&err)
-		a.unconfirmed.Store(true)
+}
+
+func (a *attachment) hasUnflushedWrites() bool { return a.flushed.Load() < a.written.Load() }
+
+// noteLoss records that the device has lost writes, which may be those of any connection that has unflushed ones.
+func (a *attachment) noteLoss(err error) {
+	for _, other := range a.table.of(a.key) {
+		other.mu.Lock()
+		if other == a || other.hasUnflushedWrites() { // no later sync of a would tell of a write that is now in flight
+			other.lost.Store(true)
+			other.failure.Store(&err)
+		}
+		other.mu.Unlock()
 	}
-	return err
 }
 
 // noteFlushed records that the first n changes are durable.
 func (a *attachment) noteFlushed(n uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.flushed = max(a.flushed, n)
+	a.flushed.Store(max(a.flushed.Load(), n))
 	switch {
 	case !a.markIsStaleLocked():
 	case a.mayClearNowLocked():
@@ -121,14 +127,14 @@ func (a *attachment) noteFlushed(n uint64) {
 func (a *attachment) settle() {
 	a.mu.Lock()
 	written := a.written.Load()
-	needsSync := a.flushed < written && !a.closed
+	needsSync := a.hasUnflushedWrites() && !a.closed
 	a.mu.Unlock()
-	if needsSync && a.syncUnasked(a.ctx) != nil {
+	if needsSync && a.syncFile(a.ctx) != nil {
 		return
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.flushed = max(a.flushed, written)
+	a.flushed.Store(max(a.flushed.Load(), written))
 	if a.markIsStaleLocked() {
 		a.clearLocked()
 	}
@@ -136,7 +142,7 @@ func (a *attachment) settle() {
 
 // markIsStaleLocked reports whether the mark is set although a crash would hide nothing. REQUIRES a.mu.
 func (a *attachment) markIsStaleLocked() bool {
-	return a.record.Unflushed && a.flushed == a.written.Load() && !a.unconfirmed.Load() && !a.closed
+	return a.record.Unflushed && !a.hasUnflushedWrites() && !a.lost.Load() && !a.closed
 }
 
 // mayClearNowLocked takes a token from a bucket of clearBurst, which is full again at a.clearDebt. REQUIRES a.mu.

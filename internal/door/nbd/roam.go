@@ -17,7 +17,7 @@ func (c *conn) registerWriter(dev *openDevice) error {
 	if !dev.exclusive {
 		share = func(ctx context.Context) error {
 			dev.shared.Store(true) // set first, so that the Sync covers every write that saw false
-			if err := dev.attachment.syncUnasked(ctx); err != nil {
+			if err := dev.attachment.syncFile(ctx); err != nil {
 				return err
 			}
 			dev.attachment.settle() // the new connection waits until the mark is cleared

@@ -120,12 +120,7 @@ func (h *Devices) createDevice(ctx context.Context, req api.DeviceChange) (api.D
 	if err := wholeSectors(req.Size); err != nil {
 		return api.Device{}, err
 	}
-	return h.change(ctx, req, func(fs vfs.FS) error {
-		if err := nbd.Create(ctx, fs, req.Name, req.Size); err != nil || !req.Exclusive {
-			return err
-		}
-		return nbd.SetExclusive(ctx, fs, req.Name, true)
-	})
+	return h.change(ctx, req, func(fs vfs.FS) error { return nbd.Create(ctx, fs, req.Name, req.Size, req.Exclusive) })
 }
 
 func (h *Devices) setDevice(ctx context.Context, req api.DeviceChange) (api.Device, error) {

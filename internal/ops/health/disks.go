@@ -34,3 +34,21 @@ func SharedDisks(ctx context.Context, table *volumes.Table) (out []problem.Probl
 	}
 	return out
 }
+
+// DiskLosses reports the NBD disks at which flushes fail because of lost writes.
+func DiskLosses(ctx context.Context, table *volumes.Table) (out []problem.Problem) {
+	for _, v := range table.All() {
+		for _, loss := range v.Local.DiskLosses() {
+			_, name, err := v.Local.Parent(ctx, loss.Ino)
+			if err != nil { // it was removed
+				continue
+			}
+			out = append(out, problem.New("disk_lost_writes", problem.Warning, v.Name()+"/"+name,
+				"disk %s of volume %s may have lost unflushed writes of %v when a server failed, so the first flush of a new connection can fail",
+				name, v.Name(), loss.Client).
+				WithAdvice("Stop the guests that had the disk attached, run %s, and start them again.",
+					shell.Inline("strake nbd release %s --volume %s", name, v.Name())))
+		}
+	}
+	return out
+}

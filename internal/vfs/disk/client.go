@@ -1,9 +1,11 @@
 package disk
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"os"
+	"path"
 	"strconv"
 	"strings"
 	"sync"
@@ -21,8 +23,9 @@ type Client struct {
 	Host string `json:"host,omitempty"`
 	Boot string `json:"boot,omitempty"`
 	PID  int    `json:"pid,omitempty"`
-	// Parent is the parent process if that runs the same program, as a proxy does that forks for each connection.
-	Parent int `json:"parent,omitempty"`
+	// Direct means that the process is known to be the client itself. Any other process may be a tunnel, and any address
+	// a router, with several clients behind it that can return by another way.
+	Direct bool `json:"direct,omitempty"`
 }
 
 var thisMachine = sync.OnceValue(func() Client {
@@ -35,28 +38,46 @@ func Process(pid int) Client {
 	if pid == 0 {
 		return Client{}
 	}
-	c := thisMachine()
-	c.PID = pid
-	if program, parent := readProcess(pid); parent != 0 {
-		if parentProgram, _ := readProcess(parent); parentProgram == program {
-			c.Parent = parent
-		}
+	program := programOf(pid)
+	if program == "nbd-client" && isForked(pid) { // its daemon reconnects a device that another process has attached
+		return Client{}
 	}
+	c := thisMachine()
+	c.PID, c.Direct = pid, isDirect(program)
 	return c
 }
 
-// readProcess returns the program's name and the parent of a process, or zero values if /proc does not show it.
-func readProcess(pid int) (program string, parent int) {
-	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	for line := range strings.Lines(string(status)) {
-		switch key, value, _ := strings.Cut(line, ":"); key {
-		case "Name":
-			program = strings.TrimSpace(value)
-		case "PPid":
-			parent, _ = strconv.Atoi(strings.TrimSpace(value))
-		}
+// isDirect reports whether a program uses a disk itself, and never takes over a session from another process. That
+// excludes qemu-nbd, qemu-storage-daemon and nbdkit, whose own clients can outlive them.
+func isDirect(program string) bool {
+	switch program {
+	case "nbd-client", "qemu-kvm", "kvm", "qemu-img", "qemu-io", "nbdcopy", "nbdfuse", "fio":
+		return true
 	}
-	return program, parent
+	return strings.HasPrefix(program, "qemu-system-")
+}
+
+// programOf returns the name by which a process was started, or "" if /proc does not show it.
+func programOf(pid int) string {
+	args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
+	first, _, _ := strings.Cut(string(args), "\x00")
+	_, name := path.Split(first)
+	return name
+}
+
+// isForked reports whether a process may have been forked without starting a program.
+func isForked(pid int) bool {
+	const (
+		flagsField = 6    // counted from the end of the name: see proc_pid_stat(5)
+		forkNoExec = 0x40 // PF_FORKNOEXEC
+	)
+	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
+	if len(fields) <= flagsField {
+		return true
+	}
+	flags, err := strconv.ParseUint(string(fields[flagsField]), 10, 64)
+	return err != nil || flags&forkNoExec != 0
 }
 
 // String names the client in messages.
@@ -70,7 +91,7 @@ func (c Client) String() string {
 	return "an NBD client"
 }
 
-// HasExited reports whether c is a process of this machine that has ended, and so cannot reconnect.
+// HasExited reports whether c is a process of this machine that has ended.
 func (c Client) HasExited() bool {
 	here := thisMachine()
 	if c.PID == 0 || c.Host != here.Host {
@@ -87,14 +108,18 @@ func (c Client) HasExited() bool {
 	return errors.Is(p.Signal(syscall.Signal(0)), os.ErrProcessDone)
 }
 
-// Is reports whether c and other are the same client. A machine may have been renamed in between.
+// IsGone reports whether c has exited, and has left no client behind that could reconnect.
+func (c Client) IsGone() bool { return c.Direct && c.HasExited() }
+
+// Is reports whether c and other are the same process or address. A machine may have been renamed in between.
 func (c Client) Is(other Client) bool {
 	return c.Address == other.Address && c.Boot == other.Boot && c.PID == other.PID
 }
 
-// mayBe reports whether c and other can be one client in two guises. An address can change with the client's route or
-// proxy, especially in a failover.
+// mayBe reports true unless c and other are proven to be different clients.
 func (c Client) mayBe(other Client) bool {
-	sameProxy := c.Parent != 0 && c.Parent == other.Parent && c.Boot == other.Boot
-	return sameProxy || c.Address != "" && other.Address != ""
+	if c.Is(other) || c == (Client{}) || other == (Client{}) {
+		return true
+	}
+	return !c.Direct && !other.Direct // a direct client makes all its connections itself
 }

@@ -30,7 +30,8 @@ const Grace = time.Minute
 
 // The extended attributes of a disk.
 const (
-	// ExclusiveXattr, with any value, admits one client at a time. Clones inherit it.
+	// ExclusiveXattr, with any value, admits one client at a time. Clones inherit it, and so does a file that takes the
+	// disk's name. Cred may set it in a vfs.OpXattr.
 	ExclusiveXattr = "trusted.strake.exclusive"
 	// StateXattr is read as a JSON array of State.
 	StateXattr = "trusted.strake.disk.state"
@@ -63,8 +64,6 @@ type Attachment struct {
 	Unflushed bool `json:"unflushed,omitempty"`
 	// Expired means that the disk is no longer kept for the client. The record only remembers its lost writes.
 	Expired bool `json:"expired,omitempty"`
-	// Reported means that another client, which may be this one at a new address, has been told of the lost writes.
-	Reported bool `json:"reported,omitempty"`
 }
 
 // State is an Attachment as the volume sees it now.
@@ -80,7 +79,7 @@ func (s State) InUse() bool { return s.Connected || s.Reserved }
 // HasUnflushedWritesOf reports whether the attachment has unflushed writes that may be those of c. Unless it is
 // connected, they may be lost.
 func (s State) HasUnflushedWritesOf(c Client) bool {
-	return s.Unflushed && (s.Client.Is(c) || s.Client.mayBe(c) && !s.Reported)
+	return s.Unflushed && s.Client.mayBe(c)
 }
 
 // Op is the operation of an Update.
@@ -88,18 +87,16 @@ type Op string
 
 // The operations. OpAttach and OpSet return fsapi.Lost unless the attachment's flock is held.
 const (
-	OpAttach      Op = "attach"      // add the attachment; fsapi.Busy if an exclusive one conflicts
-	OpSet         Op = "set"         // store the attachment
-	OpDetach      Op = "detach"      // delete the attachment
-	OpAcknowledge Op = "acknowledge" // the attachment's client has been told of Losses
-	OpRelease     Op = "release"     // delete all attachments that are not connected
+	OpAttach  Op = "attach"  // add the attachment; fsapi.Busy if an exclusive one conflicts
+	OpSet     Op = "set"     // store the attachment
+	OpDetach  Op = "detach"  // delete the attachment
+	OpRelease Op = "release" // delete all attachments that are not connected
 )
 
 // Update is a change of a disk's attachments.
 type Update struct {
 	Op         Op         `json:"op"`
 	Attachment Attachment `json:"attachment"`
-	Losses     []ID       `json:"losses,omitempty"`
 }
 
 // Apply makes an update. OpSet is durable when it returns; the others are too, unless the storage is unavailable.

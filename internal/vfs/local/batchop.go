@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/disk"
 )
 
 // applyPathOp resolves the paths of a batch operation, checks its preconditions, and calls the implementation that
@@ -142,6 +143,9 @@ func (x *txOp) applyXattrOp(at linkName, in *meta.Inode) error {
 	name, value := x.op.To, x.op.Data
 	if name == vfs.RetentionXattr && x.versions.role == fsapi.RoleVersionOwner {
 		return x.setFirstRetention(in)
+	}
+	if name == disk.ExclusiveXattr && disk.IsDoor(x.c) {
+		return x.changeXattr(at, in, xattrChange{name: name, value: value})
 	}
 	if !strings.HasPrefix(name, userNamespace) || slices.Contains(reservedXattrs, name) {
 		return fsapi.Errorf(fsapi.Invalid, "%s: a batch sets attributes of users, not %q", x.op.Path, name)

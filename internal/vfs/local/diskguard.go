@@ -86,9 +86,9 @@ func (m *mutation) checkDisks() error {
 			continue
 		}
 		var err error
-		switch isDiskDir := u.parent == fsapi.RootIno && u.name == disk.Dir; {
+		switch {
 		case !m.tookName(u) && !u.overwritten && !u.shrunk:
-		case isDiskDir:
+		case u.isDiskDir():
 			err = m.checkDiskDir()
 		default:
 			err = m.fs.disks.check(m.c, u.ino, diskReplace)
@@ -99,6 +99,9 @@ func (m *mutation) checkDisks() error {
 	}
 	return nil
 }
+
+// isDiskDir reports whether the inode was disk.Dir when the transaction began.
+func (u *inodeUse) isDiskDir() bool { return u.parent == fsapi.RootIno && u.name == disk.Dir }
 
 // tookName reports whether the transaction has removed or renamed a name of an inode.
 func (m *mutation) tookName(u *inodeUse) bool {

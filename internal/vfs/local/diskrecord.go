@@ -17,11 +17,14 @@ const (
 	// attachmentsXattr holds a diskRecord. As an attribute it follows its file to another metadata group, and ends with it.
 	// It is neither listed, cloned nor restored.
 	attachmentsXattr = "trusted.strake.disk.attachments"
-	// maxExpiredAttachments bounds the lost connections that a disk remembers. The oldest are forgotten.
+	// maxExpiredAttachments bounds the clients with lost writes that a disk tells apart.
 	maxExpiredAttachments = 64
 	// attachSyncTimeout bounds the wait for the log, so that a disk can be attached and read during an outage.
 	attachSyncTimeout = 2 * time.Second
 )
+
+// isDiskRecord reports whether an extended attribute is one that only the volume itself maintains for disks.
+func isDiskRecord(name string) bool { return name == attachmentsXattr || name == vacatedXattr }
 
 // diskRecord is the stored attachments of a disk, as JSON.
 type diskRecord struct {
@@ -132,17 +135,6 @@ func applyDiskUpdate(list []disk.State, u *disk.Update, connected bool) ([]disk.
 		return append(list, disk.State{Attachment: own, Connected: true}), nil
 	case disk.OpDetach:
 		return slices.DeleteFunc(list, isOwn), nil
-	case disk.OpAcknowledge:
-		for i := range list {
-			switch s := &list[i]; {
-			case s.Connected || !slices.Contains(u.Losses, s.ID):
-			case s.Client.Is(own.Client):
-				s.Unflushed = false
-			default: // the writer may yet return under its own address
-				s.Reported = true
-			}
-		}
-		return list, nil
 	case disk.OpRelease:
 		return slices.DeleteFunc(list, func(s disk.State) bool { return !s.Connected }), nil
 	}
@@ -198,20 +190,26 @@ func (fs *FS) editAttachments(ctx context.Context, c *fsapi.Cred, n *node, edit 
 	})
 }
 
-// attachmentsToKeep returns those that are in use, and those whose clients are still to learn of lost writes.
-func attachmentsToKeep(list []disk.State) (kept []disk.Attachment) {
-	expired := 0
-	for _, s := range slices.Backward(list) {
-		if s.Expired = !s.InUse(); s.Expired {
-			if !s.Unflushed || expired == maxExpiredAttachments {
-				continue
-			}
-			expired++
+// attachmentsToKeep returns those that are in use, and one for each client that may have lost writes.
+func attachmentsToKeep(list []disk.State) []disk.Attachment {
+	var inUse, lost []disk.Attachment
+	for _, s := range list {
+		s.Expired = !s.InUse()
+		listed := slices.ContainsFunc(lost, func(a disk.Attachment) bool { return a.Client == s.Client })
+		switch {
+		case s.InUse():
+			inUse = append(inUse, s.Attachment)
+		case s.Unflushed && !listed:
+			lost = append(lost, s.Attachment)
 		}
-		kept = append(kept, s.Attachment)
 	}
-	slices.Reverse(kept)
-	return kept
+	if len(lost) > maxExpiredAttachments {
+		lost = slices.DeleteFunc(lost, func(a disk.Attachment) bool { return a.Client.IsGone() })
+	}
+	if len(lost) > maxExpiredAttachments { // an unknown client stands for them all
+		lost = []disk.Attachment{{ID: lost[0].ID, Unflushed: true, Expired: true}}
+	}
+	return append(lost, inUse...)
 }
 
 // expireAttachments stores the end of the grace periods that have passed, or each restart would begin them again.

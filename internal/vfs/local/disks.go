@@ -81,7 +81,7 @@ func (t *LockTable) connections(ino fsapi.Ino) map[disk.ID]vfs.LockType {
 	return held
 }
 
-// states returns the stored attachments of a disk, oldest first.
+// states returns the stored attachments of a disk.
 func (t *diskTable) states(ino fsapi.Ino) []disk.State {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -174,6 +174,28 @@ func (fs *FS) SharedDisks() (list []SharedDisk) {
 		e := t.byIno[ino]
 		if t.noteWritersLocked(ino, e); e.writers != nil {
 			list = append(list, SharedDisk{ino, e.writers})
+		}
+	}
+	return list
+}
+
+// DiskLoss says that a client, which may still run, may have lost unflushed writes to a disk.
+type DiskLoss struct {
+	Ino    fsapi.Ino
+	Client disk.Client
+}
+
+// DiskLosses returns one loss for each disk that has some, by inode number. It reads no storage.
+func (fs *FS) DiskLosses() (list []DiskLoss) {
+	if fs.reclaiming.Load() { // the connections at other nodes have not got their locks back yet
+		return nil
+	}
+	for _, ino := range fs.disks.inodes() {
+		for _, s := range fs.disks.states(ino) {
+			if s.Unflushed && !s.Connected && !s.Client.IsGone() {
+				list = append(list, DiskLoss{ino, s.Client})
+				break
+			}
 		}
 	}
 	return list

@@ -2,6 +2,8 @@ package local_test
 
 import (
 	"errors"
+	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -71,6 +73,72 @@ func TestDiskIsKeptForItsClient(t *testing.T) {
 		r.ok(err)
 		if lost := len(list) == 1 && list[0].HasUnflushedWritesOf(own.Client); lost != want {
 			t.Errorf("%s has the attachments %+v", path, list)
+		}
+	}
+}
+
+// The record of a disk is bounded, but forgets no loss.
+func TestManyLossesOfADisk(t *testing.T) {
+	t.Parallel()
+	now := clocktest.NewManual(time.Now())
+	r := newRig(t, rigOptions{clock: now})
+	file := r.create("vm")
+	r.ok(file.Close())
+	guest := func(id disk.ID) disk.Client {
+		return disk.Client{Host: fmt.Sprint("host ", id), PID: int(id), Direct: true}
+	}
+	for id := disk.ID(1); id <= 100; id++ {
+		f, err := r.fs.Open(r.ctx, disk.Cred, file.Ino(), rw)
+		r.ok(err)
+		r.ok(f.SetLock(r.ctx, vfs.Lock{Owner: vfs.LockOwner{Door: disk.Door, Owner: uint64(id)}, Flock: true, Type: vfs.LockRead}, false))
+		r.ok(disk.Apply(r.ctx, r.fs, f.Ino(), disk.Update{Op: disk.OpSet, Attachment: disk.Attachment{ID: id, Client: guest(id), Unflushed: true}}))
+		r.ok(f.Close())
+		now.Advance(disk.Grace)
+	}
+	list, err := disk.States(r.ctx, r.fs, file.Ino())
+	r.ok(err)
+	if len(list) > 70 || !slices.ContainsFunc(list, func(s disk.State) bool { return s.HasUnflushedWritesOf(guest(1)) }) {
+		t.Errorf("the attachments are %+v", list)
+	}
+}
+
+// However a file takes the name of an exclusive disk, it becomes exclusive, unless the NBD commands took part.
+func TestExclusiveMarkStaysWithTheName(t *testing.T) {
+	t.Parallel()
+	const vm = "/.nbd/vm"
+	put, remove := vfs.Op{Kind: vfs.OpPut, Path: vm}, vfs.Op{Kind: vfs.OpRemove, Path: vm}
+	rename := vfs.Op{Kind: vfs.OpRename, Path: "/image", To: vm}
+	type step struct {
+		by *fsapi.Cred
+		op vfs.Op
+	}
+	for name, c := range map[string]struct {
+		steps []step
+		want  bool
+	}{
+		"rename":          {[]step{{fsapi.Root, rename}}, true},
+		"put":             {[]step{{fsapi.Root, put}}, true},
+		"remove and put":  {[]step{{fsapi.Root, remove}, {fsapi.Root, put}}, true},
+		"remove and link": {[]step{{fsapi.Root, remove}, {fsapi.Root, vfs.Op{Kind: vfs.OpLink, Path: "/image", To: vm}}}, true},
+		"keep a backup":   {[]step{{fsapi.Root, vfs.Op{Kind: vfs.OpRename, Path: vm, To: vm + "~"}}, {fsapi.Root, rename}}, true},
+		"nbd remove":      {[]step{{disk.Cred, remove}, {fsapi.Root, rename}}, false},
+		"nbd create":      {[]step{{fsapi.Root, remove}, {disk.Cred, put}, {fsapi.Root, rename}}, false},
+	} {
+		r := newRig(t, rigOptions{})
+		_, err := r.fs.Batch(r.ctx, disk.Cred, []vfs.Op{
+			{Kind: vfs.OpPut, Path: "/image"}, {Kind: vfs.OpMkdir, Path: "/.nbd"}, put, {Kind: vfs.OpXattr, Path: vm, To: disk.ExclusiveXattr},
+		})
+		r.ok(err)
+		for _, s := range c.steps {
+			_, err := r.fs.Batch(r.ctx, s.by, []vfs.Op{s.op})
+			r.ok(err)
+			r.ok(r.fs.Close(r.ctx))
+			r.open(nil)
+		}
+		a, err := vfs.Walk(r.ctx, r.fs, fsapi.Root, vm, false)
+		r.ok(err)
+		if _, err := r.fs.Getxattr(r.ctx, disk.Cred, a.Ino, disk.ExclusiveXattr); (err == nil) != c.want {
+			t.Errorf("%s: reading the mark returns %v", name, err)
 		}
 	}
 }

@@ -364,6 +364,9 @@ func (m *mutation) transact(tx *meta.Tx, apply func(x *txOp) error) error {
 	if err == nil {
 		err = m.versions.applyDefaultRetention()
 	}
+	if err == nil {
+		err = m.x.passOnExclusiveMarks()
+	}
 	// These come first: an error may rest on a leased inode, or on a file that has not been flushed.
 	needsErr := m.checkNeeds(err == nil)
 	if err := cmp.Or(m.checkLeases(leaseSeq), needsErr, err); err != nil {

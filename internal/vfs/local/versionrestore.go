@@ -111,7 +111,7 @@ func (t *treeCopy) rmdir(ctx context.Context, dir fsapi.Ino, name string, ino fs
 // has it. Retention and versioning outlast it.
 func isRestorableXattr(tx *meta.Tx, in *meta.Inode, name string) bool {
 	if name != vfs.BucketXattr {
-		return name != fsapi.RetentionXattr && name != attachmentsXattr
+		return name != fsapi.RetentionXattr && !isDiskRecord(name)
 	}
 	z, err := readBucket(tx, in)
 	return err == nil && z.bucket == nil

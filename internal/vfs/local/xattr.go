@@ -211,7 +211,7 @@ func (fs *FS) changeXattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, ch 
 		return err
 	}
 	defer n.unpin()
-	if ch.name == disk.UpdateXattr || ch.name == attachmentsXattr {
+	if ch.name == disk.UpdateXattr || isDiskRecord(ch.name) {
 		return fs.updateDisk(ctx, c, n, ch)
 	}
 	if err := n.checkNotTrashed(); err != nil {
@@ -388,7 +388,7 @@ func (fs *FS) Listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) ([]st
 
 // visibleXattrs filters the stored names for c, and adds the policy, which is stored separately.
 func visibleXattrs(c *fsapi.Cred, names []string, flags meta.Flags) []string {
-	names = slices.DeleteFunc(names, func(s string) bool { return s == attachmentsXattr })
+	names = slices.DeleteFunc(names, isDiskRecord)
 	if c.Uid != 0 {
 		names = slices.DeleteFunc(names, func(s string) bool { return strings.HasPrefix(s, trustedNamespace) })
 	}

@@ -209,7 +209,7 @@ func (c nbdConn) flush() error            { return c.do(nbdwire.CmdFlush, "") }
 // twoNodes serve a volume that has a disk.
 func twoNodes(t *testing.T) (r *rig, a, b *doorNode) {
 	r = newRig(t)
-	r.ok(nbd.Create(t.Context(), r.local, "disk", 1<<20))
+	r.ok(nbd.Create(t.Context(), r.local, "disk", 1<<20, false))
 	return r, r.doorNode(), r.doorNode()
 }
 
