@@ -165,6 +165,7 @@ func (fs *FS) openDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Di
 
 // Open implements vfs.FS.
 func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
+	adoptions := fs.spool.adoptions.Load()
 	if err := fs.spool.Deliver(ctx, ino); err != nil && !unreachable(err) { // else the cache may have it, with those writes
 		return nil, err
 	}
@@ -181,6 +182,10 @@ func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.
 	}
 	if err != nil {
 		return nil, err
+	}
+	if flags&vfs.OpenTrunc == 0 && fs.spool.adoptions.Load() != adoptions { // see readServer; a truncation follows the spool
+		_ = opened.Close()
+		return fs.Open(ctx, c, ino, flags)
 	}
 	f.setOpened(opened)
 	if flags&vfs.OpenTrunc != 0 {

@@ -99,19 +99,31 @@ func (d *delivery) chooseName(dir fsapi.Ino, name string, partial bool) (to stri
 	}
 }
 
-func (d *delivery) publish(dir fsapi.Ino, name string, n vfs.NewNode, base *fsapi.Attr) (err error) {
+// tempName is the same in each attempt. vfs.IsUploadTemp exempts it from retention and the trash.
+func (d *delivery) tempName() string {
 	id := sha256.Sum256(fmt.Append(nil, d.batch.stamp(), " ", uint64(d.Ino)))
-	temp := fmt.Sprintf("%scopy-%x", fsapi.TempPrefix, id[:12]) // vfs.IsUploadTemp exempts it from retention
-	if err := d.session.Unlink(d.ctx, d.cred, dir, temp); err != nil && !gone(err) {
-		return err
+	return fmt.Sprintf("%scopy-%x", fsapi.TempPrefix, id[:12])
+}
+
+func (d *delivery) removeTemp(dir fsapi.Ino) error {
+	return d.session.Unlink(d.ctx, d.cred, dir, d.tempName())
+}
+
+func (d *delivery) createTemp(dir fsapi.Ino, n vfs.NewNode, flags vfs.OpenFlags) (fsapi.Attr, vfs.File, error) {
+	if err := d.removeTemp(dir); err != nil && !gone(err) {
+		return fsapi.Attr{}, nil, err
 	}
-	a, f, err := d.session.Create(d.ctx, d.cred, dir, temp, n, vfs.OpenWrite|vfs.OpenExcl)
+	return d.session.Create(d.ctx, d.cred, dir, d.tempName(), n, flags|vfs.OpenExcl)
+}
+
+func (d *delivery) publish(dir fsapi.Ino, name string, n vfs.NewNode, base *fsapi.Attr) (err error) {
+	a, f, err := d.createTemp(dir, n, vfs.OpenWrite)
 	if err != nil {
 		return err
 	}
 	defer func() {
 		if err != nil {
-			_ = d.session.Unlink(d.ctx, d.cred, dir, temp) // on failure the next attempt removes it
+			_ = d.removeTemp(dir) // on failure the next attempt removes it
 		}
 	}()
 	if err = d.copyBase(base, f); err == nil {
@@ -124,7 +136,7 @@ func (d *delivery) publish(dir fsapi.Ino, name string, n vfs.NewNode, base *fsap
 	if err := d.setAttributes(&a); err != nil {
 		return err
 	}
-	return d.session.Rename(d.ctx, d.cred, dir, temp, dir, name, vfs.RenameNoReplace)
+	return d.session.Rename(d.ctx, d.cred, dir, d.tempName(), dir, name, vfs.RenameNoReplace)
 }
 
 // copyBase writes the content on which the entry's writes are applied: the entry's own Base if it has one, and

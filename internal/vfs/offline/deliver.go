@@ -94,7 +94,7 @@ func (s *spool) attempt(ctx context.Context, second *remote.FS) error {
 		}
 		tried[b] = true
 		r := &replay{
-			ctx: ctx, session: second, host: s.host, batch: snapshot, onBegin: s.begin, onProgress: s.noteProgress,
+			ctx: ctx, session: second, host: s.host, batch: snapshot, onBegin: s.begin, onUpdate: s.noteUpdate, onProgress: s.noteProgress,
 			onEnd: func(d *delivery, err error) { s.end(b, d, err) },
 		}
 		if err := r.run(); err != nil {
@@ -163,14 +163,22 @@ func (s *spool) failLocked(e *entry, err error) {
 	s.progress.Notify()
 }
 
-// begin sets entry.Begun. If the journal lacks that after a crash, a half-updated file gets a conflict copy.
+// begin sets entry.Begun.
 func (s *spool) begin(e *entry) {
 	s.mu.Lock()
+	defer s.mu.Unlock()
 	e.Begun = true
 	s.version++
+}
+
+// noteUpdate sets entry.Update, and with save writes it to the journal at once.
+func (s *spool) noteUpdate(e *entry, r updateRecord, save bool) {
+	s.mu.Lock()
+	e.Update = &r
+	s.version++
 	s.mu.Unlock()
-	if e.bytes() > copyBuffer || len(e.Ranges) > 1 || e.Truncated && e.Lineage.Base.Size > 0 { // one write is all or nothing
-		_, _ = s.save(storeInterval)
+	if save {
+		_, _ = s.save(storeInterval) // if the journal lacks it after a crash, a half-updated file gets a conflict copy
 	}
 }
 

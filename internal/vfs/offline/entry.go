@@ -56,7 +56,8 @@ type entry struct {
 	Blocks  []block // writes, in the journal's index only
 	Damaged bool    // some writes could not be read from the local disk
 
-	Begun bool // a delivery may have changed the file in place; guarded by spool.mu
+	Begun  bool          // a reclaim, or an earlier release, may have resent writes, or a replay has created the inode; guarded by spool.mu
+	Update *updateRecord // nil: no replay has tried to change the file in place; guarded by spool.mu
 
 	writes   writes
 	adopted  bool  // from this process's session, which may have handles of the file

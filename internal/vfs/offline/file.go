@@ -93,6 +93,18 @@ func withServer[T any](ctx context.Context, f *file, fn func(vfs.File) (T, error
 	return fn(opened)
 }
 
+// readServer is withServer for a call that depends on the file's content, and may be repeated. If the session ends while
+// the call waits, the server may answer it without the writes that have gone to the spool.
+func readServer[T any](ctx context.Context, f *file, fn func(vfs.File) (T, error)) (T, error) {
+	for {
+		adoptions := f.fs.spool.adoptions.Load()
+		v, err := withServer(ctx, f, fn)
+		if f.fs.spool.adoptions.Load() == adoptions {
+			return v, err
+		}
+	}
+}
+
 // do is withServer without a result.
 func (f *file) do(ctx context.Context, fn func(vfs.File) error) error {
 	opened, err := f.serverHandle(ctx)
@@ -118,7 +130,7 @@ func (f *file) Ino() fsapi.Ino { return f.attr.Ino }
 func (f *file) OpenAttr() fsapi.Attr { return f.attr }
 
 func (f *file) Attr(ctx context.Context) (fsapi.Attr, error) {
-	a, err := withServer(ctx, f, func(o vfs.File) (fsapi.Attr, error) { return o.Attr(ctx) })
+	a, err := readServer(ctx, f, func(o vfs.File) (fsapi.Attr, error) { return o.Attr(ctx) })
 	if err != nil && f.fromCache(err) {
 		return f.attr, nil
 	}
@@ -126,7 +138,7 @@ func (f *file) Attr(ctx context.Context) (fsapi.Attr, error) {
 }
 
 func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
-	n, err := withServer(ctx, f, func(o vfs.File) (int, error) { return o.ReadAt(ctx, p, off) })
+	n, err := readServer(ctx, f, func(o vfs.File) (int, error) { return o.ReadAt(ctx, p, off) })
 	if err == nil || !f.fromCache(err) {
 		return n, err
 	}
@@ -137,7 +149,7 @@ func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 }
 
 func (f *file) Seek(ctx context.Context, off int64, hole bool) (int64, error) {
-	at, err := withServer(ctx, f, func(o vfs.File) (int64, error) { return o.Seek(ctx, off, hole) })
+	at, err := readServer(ctx, f, func(o vfs.File) (int64, error) { return o.Seek(ctx, off, hole) })
 	switch {
 	case err == nil || !f.fromCache(err):
 		return at, err
@@ -184,7 +196,7 @@ func (f *file) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, n
 		return 0, err
 	}
 	f.fs.shadows.drop(to.attr.Ino)
-	n, err = withServer(ctx, f, func(o vfs.File) (int64, error) { return o.CopyRange(ctx, off, target, dstOff, n) })
+	n, err = readServer(ctx, f, func(o vfs.File) (int64, error) { return o.CopyRange(ctx, off, target, dstOff, n) })
 	return n, to.changed(err)
 }
 

@@ -26,6 +26,8 @@ type Disk struct {
 	// KeyFile has the key that encrypts unsent changes. It is created if missing, and several mounts may share it.
 	// If it is "", the key is in Dir. A Dir that has a key keeps that one.
 	KeyFile string
+	// Volatile says that Dir may not survive a reboot or an outage. It is still used, but closing a file waits for the server.
+	Volatile bool
 }
 
 // FS is a remote.FS with a disk tier. Safe for concurrent use.
@@ -91,7 +93,7 @@ func Open(ctx context.Context, disk Disk, o remote.Options) (*FS, error) {
 func newFS(disk Disk, o *remote.Options) *FS {
 	fs := &FS{soft: o.Soft != 0}
 	fs.spool = spool{
-		dir: disk.Dir, host: o.Host, soft: fs.soft, log: cmp.Or(o.Log, slog.New(slog.DiscardHandler)), describe: fs.describe,
+		dir: disk.Dir, volatile: disk.Volatile, host: o.Host, soft: fs.soft, log: cmp.Or(o.Log, slog.New(slog.DiscardHandler)), describe: fs.describe,
 		sendSoon: make(chan struct{}, 1), saveSoon: make(chan struct{}, 1), journal: journal{dir: disk.Dir, keyFile: disk.KeyFile},
 		journaled: map[fsapi.Ino]bool{},
 	}

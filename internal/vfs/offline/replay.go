@@ -22,7 +22,8 @@ type replay struct {
 	host    string
 	batch   *batch
 
-	onBegin    func(*entry) // before a file is changed in place
+	onBegin    func(*entry)                              // after a directory, symlink or special file is created
+	onUpdate   func(e *entry, r updateRecord, save bool) // before a file is changed in place
 	onProgress func()
 	// onEnd is called at most once for each entry, with nil if the server durably has all that can be applied.
 	onEnd func(*delivery, error)
@@ -41,6 +42,7 @@ type delivery struct {
 	existing  *fsapi.Attr // the inode at the server; nil: it has none
 	keepsName bool
 	moving    bool // see rename
+	alone     bool // see errNeedsTurn
 	ended     bool
 
 	// The outcome.
@@ -65,6 +67,7 @@ func (r *replay) run() error {
 	slices.Reverse(childrenFirst)
 
 	r.step(all, parallelDeliveries, (*delivery).updateExisting)
+	r.step(all, 1, (*delivery).updateAlone)
 	r.step(childrenFirst, 1, (*delivery).removeDirIfEmpty)
 	r.step(all, 1, (*delivery).finishRename)
 	r.step(childrenFirst, 1, (*delivery).removeDirIfEmpty) // renames have emptied more
@@ -146,15 +149,33 @@ func (d *delivery) updateExisting() (done bool, err error) {
 	case a.Type == fsapi.TypeDirectory:
 		return false, nil
 	case d.Removed && a.Nlink == 1:
-		return true, d.unlink()
+		at, err := d.currentName(d.Names)
+		if err != nil {
+			return false, err
+		}
+		if at != nil { // else the server has made the removal, and the file lives on under another name
+			return true, d.unlink()
+		}
 	}
-	if err := d.applyContent(); err != nil {
+	if err := d.applyContent(); errors.Is(err, errNeedsTurn) {
+		d.alone = true
+		return false, nil
+	} else if err != nil {
 		return false, err
 	}
 	if d.Removed {
 		return true, d.unlink()
 	}
 	return !d.renames(), nil
+}
+
+// updateAlone repeats an updateExisting that has met errNeedsTurn.
+func (d *delivery) updateAlone() (done bool, err error) {
+	if !d.alone {
+		return false, nil
+	}
+	d.existing = nil
+	return d.updateExisting()
 }
 
 // isOwnInode reports whether a is the entry's inode, and not another that has got its number after a recovery. The server

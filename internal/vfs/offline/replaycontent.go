@@ -9,16 +9,74 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// applyContent delivers the writes and attributes of a regular file that the server has, by one of three courses:
-//
-//   - If the file already has the written data, at most its attributes need setting.
-//   - If no other client has changed it, and no lock was lost, it is updated in place.
-//   - Otherwise, or if the server refuses the update, the written data, if any, goes into a conflict copy.
+// verdict says how the server's file relates to an entry's writes.
+type verdict int
+
+const (
+	outdated    verdict = iota // it lacks them, and may be updated in place
+	applied                    // it durably has them
+	continued                  // it durably has them, and later changes too
+	barred                     // it lacks them and must not get them, although no other client has changed it
+	conflicting                // it lacks them, and another client has changed it
+)
+
+// applyContent delivers the writes and attributes of a regular file that the server has. Written data that the file
+// cannot get goes into a conflict copy.
 func (d *delivery) applyContent() error {
 	a := d.existing
 	if !d.changesContent() {
 		return d.applyAttributes()
 	}
+	v, err := d.updateIfAllowed()
+	if err != nil {
+		return err
+	}
+	if err := d.restoreMode(); err != nil {
+		return err
+	}
+	switch v {
+	case applied:
+		return d.setAttributes(a)
+	case continued:
+		d.dropMode(a)
+		return nil
+	}
+	d.lacksWrites, d.keepsName = true, v == barred // a file that lacks its own writes is not published by a rename
+	if len(d.Ranges) == 0 {
+		d.drop("was not truncated to %d bytes: %s", d.Size, changedOrRefused)
+		d.dropMode(a)
+		return nil
+	}
+	return d.copyBeside(v == barred)
+}
+
+// updateIfAllowed resumes or begins an update in place. Its verdict is never outdated.
+func (d *delivery) updateIfAllowed() (v verdict, err error) {
+	var plan *updatePlan
+	if d.Update != nil && !d.Damaged {
+		if dir, _, err := d.session.Parent(d.ctx, d.Ino); err == nil {
+			_ = d.removeTemp(dir) // on failure the server removes it later
+		}
+		if plan, err = d.planResumption(); err != nil {
+			return v, err
+		}
+	}
+	if plan == nil {
+		if v, err = d.judge(d.existing); err != nil || v != outdated {
+			return v, err
+		}
+		if plan, err = d.planUpdate(); err != nil {
+			return v, err
+		}
+	}
+	if err = d.update(plan); isRefusal(err) {
+		return barred, nil
+	}
+	return applied, err
+}
+
+// judge compares the server's file a with the versions that the entry's own session has seen.
+func (d *delivery) judge(a *fsapi.Attr) (verdict, error) {
 	same, err := d.isAppliedTo(a)
 	isWritten := slices.Contains(d.Lineage.Written, a.ContentVersion())
 	ours := d.appliesTo(a) || isWritten && (same || d.begun)
@@ -29,7 +87,7 @@ func (d *delivery) applyContent() error {
 	case d.mayBeContinuedIn(a):
 		same, err = d.agreesWith(a) // later writes, such as one whose reply was lost, have continued the file
 	case d.begun || d.Unfinished || d.Lineage.Base.Change < a.Change && a.Change <= d.Lineage.Change:
-		// The apparent conflict may be a part of this entry's own writes, left by an interrupted replay or a
+		// The apparent conflict may be a part of this entry's own writes, left by an interrupted reclaim or a
 		// partial flush. Lineage.Includes does not recognize such a flush if the attributes were changed after it.
 		ours, err = d.isPartlyAppliedTo(a)
 	}
@@ -41,24 +99,17 @@ func (d *delivery) applyContent() error {
 	mayWrite := !d.Locked && !d.Damaged
 	switch {
 	case err != nil && !isRefusal(err) && (!ours || unreachable(err)): // a server that has lost these writes fails to read or sync them
-		return err
+		return conflicting, err
 	case same && !ours:
-		d.dropMode(a)
-		return nil
+		return continued, nil
 	case same && (!d.leavesHoles() || isNewest || (d.Shared || !mayWrite) && !isBase):
-		return d.setAttributes(a)
+		return applied, nil
 	case ours && mayWrite:
-		if err := d.update(a); !isRefusal(err) {
-			return err
-		}
+		return outdated, nil
+	case ours:
+		return barred, nil
 	}
-	d.lacksWrites, d.keepsName = true, ours // a file that lacks its own writes is not published by a rename
-	if len(d.Ranges) == 0 {
-		d.drop("was not truncated to %d bytes: %s", d.Size, changedOrRefused)
-		d.dropMode(a)
-		return nil
-	}
-	return d.copyBeside(ours)
+	return conflicting, nil
 }
 
 // mayBeContinuedIn reports whether the server's file a can be the entry's version with more appended. If the entry only
@@ -73,10 +124,10 @@ func (d *delivery) leavesHoles() bool {
 	return d.Truncated && d.Floor < d.Size && !slices.ContainsFunc(d.Ranges, func(s span) bool { return s.Off <= d.Floor && s.End == d.Size })
 }
 
-// eachPart calls fn for the written bytes, a buffer at a time.
-func (d *delivery) eachPart(fn func(p []byte, off int64) error) error {
-	buf := make([]byte, min(d.bytes(), copyBuffer))
-	for _, s := range d.Ranges {
+// eachPart calls fn for the written bytes in spans, a buffer at a time.
+func (d *delivery) eachPart(spans []span, fn func(p []byte, off int64) error) error {
+	for _, s := range spans {
+		buf := make([]byte, min(s.End-s.Off, copyBuffer))
 		for off := s.Off; off < s.End; off += copyBuffer {
 			p := buf[:min(s.End-off, copyBuffer)]
 			d.writes.read(p, off)
@@ -96,7 +147,7 @@ func (d *delivery) isAppliedTo(a *fsapi.Attr) (bool, error) {
 	return d.agreesWith(a)
 }
 
-// isPartlyAppliedTo reports whether the server's file a looks like the result of an interrupted update: it ends
+// isPartlyAppliedTo reports whether the server's file a looks like the result of a part of the writes: it ends
 // inside a written range, and matches all written bytes up to there.
 func (d *delivery) isPartlyAppliedTo(a *fsapi.Attr) (bool, error) {
 	if d.Truncated && a.Size == d.Floor && (a.Size == 0 || d.begun && a.Size < d.Lineage.Base.Size) {
@@ -111,6 +162,7 @@ func (d *delivery) isPartlyAppliedTo(a *fsapi.Attr) (bool, error) {
 // agreesWith reports whether the server's file a matches all written bytes that lie below its size. If so, it
 // also syncs the file.
 func (d *delivery) agreesWith(a *fsapi.Attr) (bool, error) {
+	connections := d.session.Presence.Connections()
 	f, err := d.session.Open(d.ctx, d.cred, a.Ino, vfs.OpenRead)
 	if err != nil {
 		return false, err
@@ -118,7 +170,7 @@ func (d *delivery) agreesWith(a *fsapi.Attr) (bool, error) {
 	defer func() { _ = f.Close() }()
 	differs := errors.New("differs")
 	theirs := make([]byte, min(d.bytes(), copyBuffer))
-	err = d.eachPart(func(p []byte, off int64) error {
+	err = d.eachPart(d.Ranges, func(p []byte, off int64) error {
 		if p = p[:min(int64(len(p)), max(a.Size-off, 0))]; len(p) == 0 {
 			return nil
 		}
@@ -130,55 +182,37 @@ func (d *delivery) agreesWith(a *fsapi.Attr) (bool, error) {
 	})
 	if errors.Is(err, differs) {
 		return false, nil
-	} else if err == nil {
-		err = f.Sync(d.ctx, false) // the server may have them only in memory, from the old session
+	} else if err != nil {
+		return false, err
 	}
+	if err := f.Sync(d.ctx, false); err != nil { // the server may have them only in memory, from the old session
+		return false, err
+	}
+	if d.session.Presence.Connections() == connections {
+		return true, nil
+	}
+	err = d.checkUnchanged(f, a) // a server that has crashed before the sync may have lost what was compared
 	return err == nil, err
 }
 
-// update applies the entry in place to the server's file a.
-func (d *delivery) update(a *fsapi.Attr) error {
-	d.onBegin(d.entry)
-	f, err := d.session.Open(d.ctx, d.cred, a.Ino, vfs.OpenWrite)
-	readOnly := errors.Is(err, fsapi.Access) && a.Mode&0o200 == 0 && a.Uid == d.cred.Uid
-	if readOnly { // a program may write to a read-only file that it has just created
-		if _, err = d.session.Setattr(d.ctx, d.cred, a.Ino, vfs.SetAttr{Mode: new(a.Mode | 0o200)}); err == nil {
-			f, err = d.session.Open(d.ctx, d.cred, a.Ino, vfs.OpenWrite)
-		}
-	}
-	if err != nil {
-		return err
-	}
-	defer func() { _ = f.Close() }() // setAttributes reports lost writes
-	// An outage may lie between the decision and the open. After that, one that ends the session also ends the handle.
-	if now := openAttr(f); !vfs.SameContent(&now, a) {
-		return fsapi.Errorf(fsapi.Lost, "%s has changed during its delivery", d.path())
-	}
-	if err := d.write(f); err != nil {
-		return err
-	}
-	if readOnly { // not after a failure: it may begin the file's retention
-		if _, err := d.session.Setattr(d.ctx, d.cred, a.Ino, vfs.SetAttr{Mode: &a.Mode}); err != nil {
-			return err
-		}
-	}
-	return d.setAttributes(a)
-}
-
+// write applies the entry to a new file.
 func (d *delivery) write(f vfs.File) error {
 	if d.Truncated {
 		if err := f.Truncate(d.ctx, d.Floor); err != nil {
 			return err
 		}
 	}
-	err := d.eachPart(func(p []byte, off int64) error {
+	if err := d.writeSpans(f, d.Ranges); err != nil || !d.Truncated {
+		return err
+	}
+	return f.Truncate(d.ctx, d.Size)
+}
+
+func (d *delivery) writeSpans(f vfs.File, spans []span) error {
+	return d.eachPart(spans, func(p []byte, off int64) error {
 		_, err := f.WriteAt(d.ctx, p, off)
 		return err
 	})
-	if err == nil && d.Truncated { // set the size last, so that isPartlyAppliedTo recognizes an interruption
-		err = f.Truncate(d.ctx, d.Size)
-	}
-	return err
 }
 
 func (d *delivery) modeOr(mode uint32) uint32 {

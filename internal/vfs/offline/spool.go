@@ -19,7 +19,8 @@ import (
 // lets go of an entry only when that is durable on the server, or was refused and set aside or reported. deliver.go sends
 // the entries, and save.go keeps them on the local disk. It is safe for concurrent use.
 type spool struct {
-	dir      Dir // "": there is no disk
+	dir      Dir  // "": there is no disk
+	volatile bool // Disk.Volatile
 	host     string
 	soft     bool
 	log      *slog.Logger
@@ -104,7 +105,7 @@ func (s *spool) changedLocked() {
 func (s *spool) Pending() bool { return s.entries.Load() > 0 }
 
 // Covers implements remote.Spool. While the server refuses earlier changes, it would probably refuse new ones too.
-func (s *spool) Covers() bool { return s.diskUsable.Load() && !s.Pending() }
+func (s *spool) Covers() bool { return !s.volatile && s.diskUsable.Load() && !s.Pending() }
 
 // Delays implements remote.Spool. Without the delay, programs would miss the files that they have created.
 func (s *spool) Delays() <-chan struct{} {

@@ -32,6 +32,7 @@ type file struct {
 	unreported atomic.Pointer[error] // a loss that the next Sync or Flush reports; nil: none
 	opener     atomic.Uint32         // a thread; 0: unknown
 
+	endsWithLink   atomic.Bool  // see OpenUntilOutage
 	stableAtServer atomic.Bool  // see verifyStable
 	flushing       sync.RWMutex // read-locked while a Flush needs the handle at the server, perhaps after it has returned
 

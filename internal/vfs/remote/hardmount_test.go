@@ -125,6 +125,18 @@ func TestLateReplayOfNames(t *testing.T) {
 		l.comeHome()
 		l.has(map[string]string{"/d/a": "b", "/d/b": "a", "/d/c": "new"})
 	})
+	withHardMount(t, "a removal that the server has made, of a file with another name", nil, func(l *laptop) {
+		ctx, dir := l.Context(), l.mkdir(l.FS, fsapi.RootIno, "d")
+		a := l.unpack(l.FS, dir, "tmp")
+		l.ok(failure(l.Link(ctx, mounted, a.Ino, fsapi.RootIno, "final")))
+		l.ok(l.Unlink(ctx, mounted, dir, "tmp"))
+		l.disconnect()
+		l.loseSession()
+		l.ok(l.local.Unlink(ctx, fsapi.Root, dir, "tmp")) // as if only the reply was lost
+		l.has(map[string]string{"/final": ""})
+		l.comeHome()
+		l.has(map[string]string{"/final": "text of tmp"})
+	})
 	withHardMount(t, "a save that waits through the outage", nil, func(l *laptop) {
 		l.save(l.local, "/f", "old")
 		l.save(l.FS, "/new", "mine")
@@ -378,4 +390,45 @@ func TestOverdueWritesAreOnDiskEncrypted(t *testing.T) {
 		l.mountAgain()
 		l.reads("/secret name", "secret text")
 	})
+}
+
+// As on a hard NFS mount, a write that has no reply when the session ends goes on, unless that could harm another's data.
+func TestWriteInFlightOutlivesSession(t *testing.T) {
+	for name, want := range map[string]map[string]string{
+		"plain":    {"/f": "one two"},
+		"append":   {"/f": "one "},
+		"locked":   {"/f": "", "/f (conflict partial)": "one "},
+		"conflict": {"/f": "theirs", "/f (conflict partial)": "one "},
+	} {
+		withHardMount(t, name, nil, func(l *laptop) {
+			ctx, flags := l.Context(), rw
+			if name == "append" {
+				flags |= vfs.OpenAppend
+			}
+			_, f, err := l.Create(ctx, fsapi.Root, fsapi.RootIno, "f", vfs.NewNode{Mode: 0o644}, flags)
+			l.ok(err)
+			defer f.Close()
+			if name == "locked" {
+				l.ok(f.SetLock(ctx, whole(1, vfs.LockWrite), false))
+			}
+			l.ok(failure(f.WriteAt(ctx, []byte("one "), 0)))
+			synctest.Wait()
+			l.allowance.Store(1)
+			written := make(chan error)
+			go func() { written <- failure(f.WriteAt(ctx, []byte("two"), 4)) }()
+			synctest.Wait()
+			if l.loseSession(); name == "conflict" {
+				l.save(l.local, "/f", "theirs")
+			}
+			l.out.Store(false)
+			if name == "plain" {
+				l.ok(<-written)
+			} else {
+				l.fails("the write", <-written, fsapi.Lost)
+			}
+			l.comeHome()
+			l.has(want)
+			l.hasLost = len(want) > 1
+		})
+	}
 }

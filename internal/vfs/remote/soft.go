@@ -79,6 +79,7 @@ func (p *Presence) goAwayAfter(d time.Duration) {
 
 // comeBackLocked ends an absence, if there is one. REQUIRES FS.mu.
 func (p *Presence) comeBackLocked() {
+	p.fs.endInterruptedHandlesLocked()
 	if p.connections++; chans.IsClosed(p.away) {
 		p.away = make(chan struct{})
 		p.absences.Add(1)

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // Spool keeps the changes that an FS has acknowledged when its session cannot deliver them (D33). Its methods must be
@@ -151,4 +152,31 @@ func (fs *FS) OpenReplaySession(ctx context.Context) (*FS, error) {
 	replay.volumeID, replay.volumeCreated, replay.forReplay = fs.volumeID, fs.volumeCreated, true
 	fs.mu.Unlock()
 	return replay.start(ctx)
+}
+
+var errOutage = fsapi.Errorf(fsapi.Lost, "the connection broke, and other clients may have changed the file meanwhile")
+
+// OpenUntilOutage opens a file for the writes of a replay. Once the connection has broken, the handle fails with
+// fsapi.Lost and resends no call, even if the session survives.
+func (fs *FS) OpenUntilOutage(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.File, error) {
+	connections := fs.Presence.Connections()
+	f, _, err := fs.openAtServer(ctx, c, ino, vfs.OpenWrite, firstRead{})
+	if err != nil {
+		return nil, err
+	}
+	f.(*file).endsWithLink.Store(true)
+	if fs.Presence.Connections() != connections { // the attributes in the reply may be from before the outage
+		_ = f.Close()
+		return nil, errOutage
+	}
+	return f, nil
+}
+
+// endInterruptedHandlesLocked precedes the first call on a new connection. REQUIRES FS.mu.
+func (fs *FS) endInterruptedHandlesLocked() {
+	for _, f := range fs.files {
+		if f.endsWithLink.Load() {
+			f.fatalErr.Store(&errOutage)
+		}
+	}
 }

@@ -1,0 +1,247 @@
+package offline
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+)
+
+// An update applies an entry to the server's file in place. A rename would be simpler, but the file must keep its inode
+// for its open handles and hard links.
+//
+// Bytes that replace old content are first made durable in a temporary file, and then cloned into the file, which takes
+// one transaction for each range. If the quota or the directory allows no such file, they are written directly, after a
+// check that they fit. updateplan.go recognizes what an interruption leaves.
+
+// errNeedsTurn postpones an update until no other delivery can take the space that it relies on.
+var errNeedsTurn = errors.New("the update must run alone")
+
+// update carries out a plan, and makes the content durable.
+func (d *delivery) update(p *updatePlan) error {
+	d.onUpdate(d.entry, p.record, p.destroys()) // so that the next attempt looks for the temporary file
+	if !p.destroys() {
+		return d.applyPlan(p, nil)
+	}
+	err := d.updateFromTemp(p)
+	noTemp := errors.Is(err, fsapi.Quota) || isRefusal(err) || gone(err)
+	if !noTemp || p.started {
+		return err
+	}
+	if !d.alone {
+		return errNeedsTurn
+	}
+	return d.applyPlan(p, nil)
+}
+
+// isResumedAfterCrash reports whether the update is worth a save of the journal. A single write is all or nothing.
+func (d *delivery) isResumedAfterCrash(p *updatePlan) bool {
+	return p.destroys() || d.bytes() > copyBuffer || len(d.Ranges) > 1 || d.leavesHoles() || d.HasMode || d.HasUid || d.HasGid
+}
+
+func (d *delivery) updateFromTemp(p *updatePlan) error {
+	if len(p.missing) == 0 { // a truncation needs no space
+		return d.applyPlan(p, nil)
+	}
+	dir, _, err := d.session.Parent(d.ctx, d.Ino)
+	if err != nil {
+		return err
+	}
+	_, temp, err := d.createTemp(dir, vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600}, vfs.OpenRead|vfs.OpenWrite)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		_ = temp.Close()
+		_ = d.removeTemp(dir) // on failure the next attempt removes it, or else the server
+	}()
+	if err := d.writeSpans(temp, p.missing); err != nil {
+		return err
+	}
+	if err := temp.Sync(d.ctx, false); err != nil {
+		return err
+	}
+	return d.applyPlan(p, temp)
+}
+
+// applyPlan changes the file. temp has the missing bytes at their offsets; if it is nil, they are sent.
+func (d *delivery) applyPlan(p *updatePlan, temp vfs.File) error {
+	f, err := d.openForUpdate()
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }() // the sync reports lost writes
+	if now := openAttr(f); !vfs.SameContent(&now, d.existing) {
+		return d.errChanged()
+	}
+	if p.destroys() {
+		if err := d.checkRoom(p, f, temp != nil); err != nil {
+			return err
+		}
+	}
+	if err := d.start(p, f); err != nil {
+		return err
+	}
+	if p.shortens {
+		if err := f.Truncate(d.ctx, p.kept); err != nil {
+			return err
+		}
+	}
+	for _, s := range p.growthFirst() {
+		if temp != nil {
+			err = d.cloneSpan(temp, f, s)
+		} else {
+			err = d.sendSpan(f, s, p.kept)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if d.Truncated {
+		if err := f.Truncate(d.ctx, d.Size); err != nil {
+			return err
+		}
+	}
+	if d.existing.Size == 0 {
+		return d.session.Unsaved.SyncInode(d.ctx, d.Ino)
+	}
+	return f.Sync(d.ctx, false) // this also covers clones, and what an earlier session has written
+}
+
+// start records that the file f is about to change. Its version must have been checked after the plan was made.
+func (d *delivery) start(p *updatePlan, f vfs.File) error {
+	record, save := *d.Update, d.isResumedAfterCrash(p)
+	record.Started, p.started = true, true
+	d.onUpdate(d.entry, record, save)
+	if !save {
+		return nil
+	}
+	return d.checkUnchanged(f, d.existing) // the disk may have been slow
+}
+
+// checkUnchanged returns errChanged unless f still has the content that it had with the attributes a.
+func (d *delivery) checkUnchanged(f vfs.File, a *fsapi.Attr) error {
+	now, err := f.Attr(d.ctx)
+	if err == nil && !vfs.SameContent(&now, a) {
+		return d.errChanged()
+	}
+	return err
+}
+
+// errChanged interrupts the replay, so that the next attempt looks at the file again.
+func (d *delivery) errChanged() error {
+	return fsapi.Errorf(fsapi.Lost, "%s has changed during its delivery", d.path())
+}
+
+func (d *delivery) cloneSpan(from, to vfs.File, s span) error {
+	for s.Off < s.End {
+		n, err := from.CopyRange(d.ctx, s.Off, to, s.Off, s.End-s.Off)
+		if err != nil {
+			return err
+		}
+		if n == 0 {
+			return d.errChanged()
+		}
+		s.Off += n
+	}
+	return nil
+}
+
+func (d *delivery) sendSpan(f vfs.File, s span, kept int64) error {
+	for _, piece := range s.pieces(kept) {
+		if err := d.writeSpans(f, []span{piece}); err != nil {
+			return err
+		}
+		// The server flushes a long stream in parts of its own choice. A crash would leave a piece neither old nor new.
+		if piece.Off < kept && piece.End < s.End {
+			if err := d.session.Unsaved.SyncInode(d.ctx, d.Ino); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// checkRoom returns fsapi.Quota or fsapi.NoSpace if the update of f would fail halfway. stored means that the drives
+// already have the bytes.
+func (d *delivery) checkRoom(p *updatePlan, f vfs.File, stored bool) error {
+	size := d.existing.Size
+	checkQuota := func(n int64) error { // beyond the end of the file, every byte counts
+		if n <= 0 {
+			return nil
+		}
+		if err := f.Allocate(d.ctx, vfs.AllocCheckQuota, size, n); !errors.Is(err, fsapi.NotSupported) {
+			return err
+		}
+		return nil
+	}
+	var total, growth int64
+	for _, s := range p.missing {
+		total += s.End - s.Off
+		growth += max(s.End-max(s.Off, p.kept), 0)
+	}
+	holes := max(size-d.existing.Used, 0)
+	growth += min(holes, total-growth) // at worst the other bytes all fill holes
+	if p.shortens {
+		growth -= max(size-p.kept-holes, 0)
+	}
+	if err := checkQuota(growth); err != nil || stored {
+		return err
+	}
+	st, err := d.session.Statfs(d.ctx, d.Ino)
+	if err != nil || st.Avail >= total {
+		return err
+	}
+	// An overwrite needs space on the drives, but no quota. Avail is the smaller of the two.
+	if st.Avail == st.Free && errors.Is(checkQuota(total), fsapi.Quota) {
+		return nil
+	}
+	return fsapi.Errorf(fsapi.NoSpace, "the store has room for only %d of %d bytes: delete something, or add a drive", st.Avail, total)
+}
+
+const ownerWrite = 0o200
+
+// openForUpdate makes the file writable if necessary: a program may write to a read-only file that it has just created.
+func (d *delivery) openForUpdate() (vfs.File, error) {
+	a := d.existing
+	f, err := d.session.OpenUntilOutage(d.ctx, d.cred, a.Ino)
+	isOwnReadOnly := errors.Is(err, fsapi.Access) && a.Mode&ownerWrite == 0 && a.Uid == d.cred.Uid
+	if !isOwnReadOnly {
+		return f, err
+	}
+	record := *d.Update
+	record.MadeWritable = true
+	d.onUpdate(d.entry, record, true)
+	if err := d.chmod(a.Mode | ownerWrite); err != nil {
+		return nil, err
+	}
+	return d.session.OpenUntilOutage(d.ctx, d.cred, a.Ino)
+}
+
+// restoreMode undoes the openForUpdate of any attempt. It may begin the file's retention, so no write may follow.
+func (d *delivery) restoreMode() error {
+	if d.Update == nil || !d.Update.MadeWritable || d.existing.Mode&ownerWrite == 0 {
+		return nil
+	}
+	err := d.chmod(d.existing.Mode &^ ownerWrite)
+	if isRefusal(err) {
+		d.drop("was not made read-only again: %v", err)
+		return nil
+	}
+	return err
+}
+
+func (d *delivery) chmod(mode uint32) error {
+	a, err := d.session.Setattr(d.ctx, d.cred, d.Ino, vfs.SetAttr{Mode: &mode})
+	if err == nil {
+		d.existing.Mode = a.Mode
+	}
+	return err
+}
+
+// growthFirst returns the missing ranges, beginning with those that need more space and so may fail.
+func (p *updatePlan) growthFirst() []span {
+	first := max(slices.IndexFunc(p.missing, func(s span) bool { return s.End > p.kept }), 0)
+	return slices.Concat(p.missing[first:], p.missing[:first])
+}

@@ -1,0 +1,184 @@
+package remote_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/local"
+	"github.com/strakefs/strake/test/harness"
+)
+
+// edit is a change of the file /f, which has the content old.
+type edit struct {
+	old, want string
+	flags     vfs.OpenFlags
+	writes    map[int64]string
+}
+
+var edits = map[string]edit{
+	"shorter":   {"the first draft", "mine", vfs.OpenTrunc, map[int64]string{0: "mine"}},
+	"longer":    {"old", "my new text", vfs.OpenTrunc, map[int64]string{0: "my new text"}},
+	"scattered": {"0123456789", "a123b567cde", 0, map[int64]string{0: "a", 4: "b", 8: "cde"}},
+	"with hole": {"0123456789", "a\x00\x00\x00b", vfs.OpenTrunc, map[int64]string{0: "a", 4: "b"}},
+}
+
+func neverWriteBack(l *laptop) {
+	l.stop()
+	l.flushAge = time.Hour
+	l.start()
+}
+
+// strand makes the edit in a read-only file, and has the server lose it. Only with mayStage can its owner create files.
+func (l *laptop) strand(e edit, mayStage bool) fsapi.Ino {
+	ctx, owner := l.Context(), &fsapi.Cred{Uid: 1000, Gid: 1000}
+	l.save(l.local, "/f", e.old)
+	a, err := l.local.Lookup(ctx, fsapi.Root, fsapi.RootIno, "f")
+	l.ok(err)
+	l.ok(failure(l.local.Setattr(ctx, fsapi.Root, a.Ino, vfs.SetAttr{Uid: &owner.Uid})))
+	mode := uint32(0o755)
+	if mayStage {
+		mode = 0o777
+	}
+	l.ok(failure(l.local.Setattr(ctx, fsapi.Root, fsapi.RootIno, vfs.SetAttr{Mode: &mode})))
+	l.ok(l.local.Syncfs(ctx))
+	f, err := l.Open(ctx, owner, a.Ino, vfs.OpenWrite|e.flags)
+	l.ok(err)
+	for off, text := range e.writes {
+		l.ok(failure(f.WriteAt(ctx, []byte(text), off)))
+	}
+	l.ok(f.Close())
+	l.disconnect()
+	l.loseSession()
+	l.ok(failure(l.local.Setattr(ctx, fsapi.Root, a.Ino, vfs.SetAttr{Mode: new(uint32(0o444))})))
+	l.has(map[string]string{"/f": e.old})
+	return a.Ino
+}
+
+func (l *laptop) isReadOnly(ino fsapi.Ino) {
+	l.Helper()
+	if a, err := l.local.Getattr(l.Context(), ino); err != nil || a.Mode != 0o444 || a.Nlink != 1 {
+		l.Errorf("the file has mode %o and %d names: %v", a.Mode, a.Nlink, err)
+	}
+}
+
+// The connection breaks at each point of a replay in turn.
+func TestInterruptedUpdate(t *testing.T) {
+	t.Parallel()
+	stride := int64(211) // bytes
+	if harness.Nightly() {
+		stride = 37
+	}
+	for name, e := range edits {
+		for _, mayStage := range []bool{true, false} {
+			for i, then := range []string{"nothing", "crashes", "another save"} {
+				for sent, reached := 1+int64(i)*stride/3, true; reached; sent += stride {
+					reached = false
+					withHardMount(t, fmt.Sprintf("%s/staged=%v/%s/%d", name, mayStage, then, sent), neverWriteBack, func(l *laptop) {
+						ino, want := l.strand(e, mayStage), map[string]string{"/f": e.want}
+						l.allowance.Store(sent)
+						l.out.Store(false)
+						time.Sleep(5 * time.Second)
+						l.allowance.Store(0)
+						if reached = l.out.Load() && l.Status().UnsentFiles > 0; !reached {
+							l.has(want)
+							return
+						}
+						l.ok(l.local.Syncfs(l.Context()))
+						if now, _ := l.cat(l.local, "/f"); now == "" || name == "longer" && mayStage && now != e.old && now != e.want {
+							l.Errorf("meanwhile the file has %q", now)
+						}
+						switch then {
+						case "crashes":
+							l.kill()
+							l.loseSession()
+							l.mountAgain()
+						case "another save":
+							l.survivesReplay(strings.Repeat("T", len(e.want)))
+							l.isReadOnly(ino)
+							return
+						}
+						l.comeHome()
+						l.has(want)
+						l.isReadOnly(ino)
+					})
+				}
+			}
+		}
+	}
+}
+
+// survivesReplay has another client save /f before the mount returns.
+func (l *laptop) survivesReplay(theirs string) {
+	l.ok(failure(l.local.Setattr(l.Context(), fsapi.Root, fsapi.RootIno, vfs.SetAttr{Mode: new(uint32(0o777))})))
+	l.save(l.local, "/f", theirs)
+	l.comeHome()
+	if got, err := l.cat(l.local, "/f"); got != theirs {
+		l.Errorf("the other client's file has %q: %v", got, err)
+	}
+}
+
+func TestUpdateWaitsForRoom(t *testing.T) {
+	t.Parallel()
+	mine := strings.Repeat("new", 700_000)
+	e := edit{strings.Repeat("old", 400_000), mine, vfs.OpenTrunc, map[int64]string{0: mine}}
+	for _, full := range []fsapi.Kind{fsapi.Quota, fsapi.NoSpace} {
+		for _, mayStage := range []bool{true, false} {
+			var free atomic.Int64
+			free.Store(1 << 30)
+			withHardMount(t, fmt.Sprint(full, "/staged=", mayStage), func(l *laptop) {
+				l.freeSpace = func(context.Context, []policy.Copy) (local.FreeSpace, error) {
+					return local.FreeSpace{AllCopies: free.Load(), MinCopies: free.Load()}, nil
+				}
+				neverWriteBack(l)
+			}, func(l *laptop) {
+				ctx, ino := l.Context(), l.strand(e, mayStage)
+				if full == fsapi.Quota {
+					l.ok(l.local.SetQuota(ctx, fsapi.Root, fsapi.RootIno, local.Quota{Bytes: 1_500_000}))
+				} else {
+					free.Store(1_500_000)
+				}
+				l.out.Store(false)
+				l.fails("a sync", l.Commit(ctx), full)
+				l.has(map[string]string{"/f": e.old})
+				if free.Store(1 << 30); full == fsapi.Quota { // the file fits, but not twice
+					l.ok(l.local.SetQuota(ctx, fsapi.Root, fsapi.RootIno, local.Quota{Bytes: 2_200_000}))
+				}
+				time.Sleep(2 * time.Second) // the server measures again
+				l.ok(l.Commit(ctx))
+				l.has(map[string]string{"/f": mine})
+				l.isReadOnly(ino)
+			})
+		}
+	}
+}
+
+// mv would copy an empty file out of the mount, and then delete the only copy.
+func TestWaitingReadNeedsUnsentWrites(t *testing.T) {
+	withHardMount(t, "quota", nil, func(l *laptop) {
+		ctx := l.Context()
+		l.save(l.FS, "/f", strings.Repeat("mine", 50_000))
+		f, err := l.open(l.FS, "/f", vfs.OpenRead)
+		l.ok(err)
+		defer f.Close()
+		l.disconnect()
+		results := make(chan error, 2)
+		go func() { results <- failure(f.ReadAt(ctx, make([]byte, 4), 0)) }()
+		go func() { results <- failure(l.Open(ctx, fsapi.Root, f.Ino(), vfs.OpenRead)) }()
+		synctest.Wait()
+		l.loseSession()
+		l.ok(l.local.SetQuota(ctx, fsapi.Root, fsapi.RootIno, local.Quota{Bytes: 1}))
+		l.out.Store(false)
+		for range 2 {
+			l.fails("a read or an open", <-results, fsapi.Quota)
+		}
+		l.ok(l.local.SetQuota(ctx, fsapi.Root, fsapi.RootIno, local.Quota{}))
+	})
+}
