@@ -2,8 +2,14 @@ package daemon
 
 import (
 	"context"
+	"net"
 	"sync"
 
+	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/client/mount"
+	"github.com/strakefs/strake/internal/cluster/forward"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/shell"
@@ -69,5 +75,26 @@ func openMounts(ctx context.Context, s *server, _ *config.Config) (door, error) 
 			return s.mounts, err
 		}
 	}
+	if s.ownsProcess() && s.writes() {
+		s.deliverOrphans(ctx)
+	}
 	return s.mounts, s.mounts.Open(s.remount)
+}
+
+// deliverOrphans sends the unsent files in the data directory before programs can miss them, and keeps trying until ctx ends.
+func (s *server) deliverOrphans(ctx context.Context) {
+	data := s.store.Dir.Path
+	orphans := &mount.ServerOrphans{
+		Data: data, Store: s.store.Owner().Store.String(), Log: s.log,
+		Dial: func(ctx context.Context) (net.Conn, error) { return forward.Dial(ctx, data, false) },
+		Volumes: func(ctx context.Context) (names []string, err error) {
+			list, err := client.Invoke(ctx, client.Dial("", "", data), apiv1.ListVolumes, api.VolumesReq{Brief: true})
+			for _, v := range list.Volumes {
+				names = append(names, v.Name)
+			}
+			return names, err
+		},
+	}
+	orphans.Deliver(ctx)
+	s.store.Run(ctx, "unsent files", orphans.Run)
 }

@@ -243,3 +243,47 @@ func TestSpoolOfDocker(t *testing.T) {
 	r.hasLetter(filepath.Join(dir, name))
 	must(t, call("Unmount"))
 }
+
+// A server delivers the spools in its data directory, as a node has them after it has turned failover off.
+func TestSpoolOfOwnServer(t *testing.T) {
+	r := newSpoolRig(t)
+	r.run("", "volume", "create", "other", "--data", r.data)
+	killed := r.mount("a", "--volume", "other", "-o", "spool="+filepath.Join(r.data, mount.SpoolName))
+	name := r.strand(r.Path("a"))
+	killed.Kill()
+	r.serve("first", "127.0.0.1:7420")
+	if got := r.run("", "cat", "/"+name, "--volume", "other", "--data", r.data); got != letter {
+		t.Errorf("the server has %d of %d bytes", len(got), len(letter))
+	}
+	r.run("no spool has unsent files", "spool", "--data", r.data)
+}
+
+// A laptop whose state is in memory does not call a file closed that only its spool has.
+func TestSpoolOfLaptopInMemory(t *testing.T) {
+	harness.Slow(t)
+	harness.Root(t)
+	harness.FUSE(t)
+	t.Parallel()
+	strake := harness.Program(t)
+	nas, laptop := newMachine(t, strake), newMachine(t, strake)
+	nas.link("lan", "10.98.0.1/24", laptop, "10.98.0.2/24")
+	laptop.IP("link set lan up")
+	server := harness.Serve(t, nas.Command(strake, "serve"))
+	nas.run("", "network", "open")
+	nas.addPerson("Anna")
+	state, dir := laptop.Path(".local/state"), laptop.Path("Strake")
+	must(t, os.MkdirAll(state, 0o700))
+	must(t, syscall.Mount("tmpfs", state, "tmpfs", 0, "size=1g"))
+	t.Cleanup(func() {
+		_ = laptop.Command(strake, "umount", "--force", dir).Run()
+		_ = syscall.Unmount(state, syscall.MNT_DETACH)
+	})
+	laptop.run("", "connect", "--no-login", nas.code().Code, "10.98.0.1")
+	must(t, os.WriteFile(filepath.Join(dir, "home/anna/letter"), []byte(letter), 0o644))
+	server.Kill()
+	nas.IP("link set lan down")
+	harness.Serve(t, nas.Command(strake, "serve"))
+	if got := nas.run("", "cat", "/home/anna/letter"); got != letter {
+		t.Errorf("the server has %d of %d bytes", len(got), len(letter))
+	}
+}

@@ -195,6 +195,10 @@ func (m *remoteMount) open(ctx context.Context) (*localmount.Options, error) {
 	case m.rec.Laptop:
 		session.Soft = unreachableTimeout
 		m.rec.Spool, m.rec.KeyFile = m.o.Offline, keyApart(m.o.OfflineKey, string(m.o.Offline), m.rec.Dir)
+		if why := (root{dir: string(m.o.Offline)}).checkLasting(m.rec.Dir); why != nil {
+			m.rec.volatile = true
+			m.log.Warn("there is no disk for unsent changes, so closing a file waits for the server: keep this directory on a local disk", "why", why)
+		}
 	case !local.ReadOnly && spoolOption != spoolOff:
 		m.owner, noSpool = m.o.Places.newSpool(spoolOption, &m.rec)
 	}
@@ -213,15 +217,11 @@ func (m *remoteMount) open(ctx context.Context) (*localmount.Options, error) {
 }
 
 func openFS(ctx context.Context, r *record, o remote.Options) (*offline.FS, error) {
-	return offline.Open(ctx, offline.Disk{Dir: r.Spool, KeyFile: r.KeyFile}, o)
+	return offline.Open(ctx, offline.Disk{Dir: r.Spool, KeyFile: r.KeyFile, Volatile: r.volatile}, o)
 }
 
 // sessionOptions returns the options that the mount's session shares with those that deliver orphans.
 func (m *remoteMount) sessionOptions(readOnly bool) remote.Options {
-	machine, err := os.Hostname()
-	if err != nil {
-		machine = "unknown"
-	}
 	return remote.Options{
 		IdleTimeout: func() time.Duration {
 			if m.o.HasFailover() {
@@ -238,7 +238,7 @@ func (m *remoteMount) sessionOptions(readOnly bool) remote.Options {
 			}
 			return conn, err
 		},
-		Volume: m.o.Volume, Host: machine, Version: api.Version(), SinceBoot: host.Uptime, Log: m.log, MemoryScale: m.o.Scale,
+		Volume: m.o.Volume, Host: machineName(), Version: api.Version(), SinceBoot: host.Uptime, Log: m.log, MemoryScale: m.o.Scale,
 	}
 }
 

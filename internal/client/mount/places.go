@@ -113,14 +113,22 @@ func isForeign(name string) bool {
 	return uid != os.Geteuid()
 }
 
-// prepare creates the root, unless it is unfit for the spool of a mount at mountPoint.
-func (r root) prepare(mountPoint string) error {
+// checkLasting fails unless closed files of a mount at mountPoint may rely on the root's file system.
+func (r root) checkLasting(mountPoint string) error {
 	disk, err := localDisk(r.dir, mountPoint)
 	if err != nil {
 		return err
 	}
 	if disk.Type == "overlay" && !r.chosen {
 		return fmt.Errorf("%s is removed with this container", r.dir)
+	}
+	return nil
+}
+
+// prepare creates the root, unless it is unfit for the spool of a mount at mountPoint.
+func (r root) prepare(mountPoint string) error {
+	if err := r.checkLasting(mountPoint); err != nil {
+		return err
 	}
 	isInData := r.keyDir == r.dir
 	if isForeign(r.dir) || isInData && isForeign(filepath.Dir(r.dir)) {

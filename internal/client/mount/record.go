@@ -29,6 +29,8 @@ type record struct {
 	KeyFile string      `json:"key_file,omitempty"`
 	Link    string      `json:"link,omitempty"` // a symlink by which a spool outside the usual places is found
 	Laptop  bool        `json:"laptop,omitempty"`
+
+	volatile bool // as in offline.Disk
 }
 
 const recordSuffix = ".json"
