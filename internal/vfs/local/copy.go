@@ -166,6 +166,9 @@ func (f *file) cloneExtents(ctx context.Context, s *cloneSource, off, dstOff, le
 		if err != nil {
 			return done, err
 		}
+		f.n.mu.Lock()
+		fs.writeback.supersedeLossLocked(f.n, dstOff+done, dstOff+done+part)
+		f.n.mu.Unlock()
 		done += part
 	}
 	return done, nil

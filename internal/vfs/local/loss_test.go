@@ -53,6 +53,20 @@ func TestLossIsReportedAfterClose(t *testing.T) {
 	r.wantsLost()
 }
 
+func TestCloneEndsALoss(t *testing.T) {
+	r := newRig(t, rigOptions{options: idle})
+	ino, _ := r.loseTail()
+	whole := r.create("whole")
+	r.write(whole, []byte("headtail"), 0)
+	f, err := r.fs.Open(r.ctx, fsapi.Root, ino, rw)
+	r.ok(err)
+	_, err = whole.CopyRange(r.ctx, 0, f, 0, 8)
+	r.ok(err)
+	r.wantsLost()
+	r.ok(f.Close())
+	r.ok(whole.Close())
+}
+
 func TestLateReplayEndsALoss(t *testing.T) {
 	r := newRig(t, rigOptions{options: idle})
 	ino, lineage := r.loseTail()
