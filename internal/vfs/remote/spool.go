@@ -176,7 +176,7 @@ func (fs *FS) OpenUntilOutage(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino)
 func (fs *FS) endInterruptedHandlesLocked() {
 	for _, f := range fs.files {
 		if f.endsWithLink.Load() {
-			f.fatalErr.Store(&errOutage)
+			f.fatalErr.Store(new(errOutage))
 		}
 	}
 }
