@@ -81,6 +81,7 @@ var layers = []layer{
 	// Bytes and records. No engine, provider or drive kind knows another.
 	{pkg: "backend/checkpoint", imports: "backend/keyring backend/kv backend/drive"},
 	{pkg: "backend/metascrub", imports: "backend/checkpoint backend/kv backend/drive"},
+	{pkg: "backend/intent", imports: "backend/kv core/osfs"},
 	{pkg: "backend/space", imports: "core/osfs"},
 	{pkg: "backend/blob/upkeep", imports: "backend/blob backend/blob/adopt backend/blob/damage backend/blob/heat backend/blob/upkeep/job backend/meta backend/drive backend/erasure"},
 	{pkg: "backend/blob/adopt", imports: "backend/blob backend/meta backend/drive"},
@@ -141,7 +142,7 @@ var layers = []layer{
 	{pkg: "vfs/vfstest", imports: "vfs vfs/model", support: true},
 	{pkg: "vfs/objectmeta", imports: "vfs transport/wire/checksum"},
 	{pkg: "vfs/disk", imports: "vfs"},
-	{pkg: "vfs/local", imports: "vfs vfs/disk vfs/objectmeta backend/meta backend/blob backend/kv"}, // of kv only what words says
+	{pkg: "vfs/local", imports: "vfs vfs/disk vfs/objectmeta backend/meta backend/blob backend/intent backend/kv"}, // of kv only what words says
 
 	// Who a caller is, and what it may do.
 	{pkg: "auth/oidc", imports: "core/ratelimit"},
@@ -197,7 +198,7 @@ var layers = []layer{
 
 	// One open store, which knows nothing of other nodes.
 	{pkg: "store/billing", imports: "backend/drive backend/kv backend/meta backend/object/provider core/config"},
-	{pkg: "store/datadir", imports: "store/billing client backend/drive/identity backend/keyring backend/keyring/kms backend/kv backend/kv/* backend/object backend/object/* core/config core/osfs"},
+	{pkg: "store/datadir", imports: "store/billing client backend/drive/identity backend/intent backend/keyring backend/keyring/kms backend/kv backend/kv/* backend/object backend/object/* core/config core/osfs"},
 	{pkg: "store/durability"},
 	{pkg: "store/survival"},
 	{pkg: "store/kit", imports: "backend/drive/identity backend/keyring core/api core/textfile"},

@@ -193,7 +193,7 @@ func (s *server) serve(ctx context.Context, again <-chan struct{}, cfg config.Co
 		s.ended.Store(true)
 		stopped <- err
 	}()
-	return (&shutdownWatch{log: s.log, unsaved: s.unsaved, giveUp: s.giveUp}).wait(ctx, stopped, again)
+	return (&shutdownWatch{log: s.log, unsaved: s.logUnsaved, giveUp: s.giveUp}).wait(ctx, stopped, again)
 }
 
 // run opens the stack and serves until a stop, a restart or the end of the term. It then shuts down cleanly.

@@ -59,10 +59,14 @@ func (p *shutdownWatch) report() {
 	now := clock.Real.Now()
 	r := slog.NewRecord(now, slog.LevelWarn, "", 0)
 	u := p.unsaved()
-	if u.Nothing() {
+	switch {
+	case u.Nothing():
 		r.Level = slog.LevelInfo
 		r.Message = "stopping; everything that was written is saved, and drives are being closed"
-	} else {
+	case u.LoggedIn != "":
+		r.Message = fmt.Sprintf("the stop waits until everything is saved; Ctrl-C ends it now and leaves %v in %s for the next start", &u, u.LoggedIn)
+		sdnotify.ExtendStop()
+	default:
 		r.Message = "the stop waits until everything is saved; Ctrl-C ends it now and loses " + u.String()
 		sdnotify.ExtendStop()
 	}
@@ -105,16 +109,38 @@ func (s *server) unsaved() (u health.Unsaved) {
 	return u
 }
 
+// logUnsavedTimeout bounds the write of the intent log during a stop.
+const logUnsavedTimeout = 20 * time.Second
+
+// logUnsaved is unsaved for a stop, which may end in a kill: it first copies the data to the intent log.
+func (s *server) logUnsaved() health.Unsaved {
+	u, n := s.unsaved(), s.open.Load()
+	if u.Nothing() || n == nil || n.HasVoters() { // the next leader is another node
+		return u
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), logUnsavedTimeout)
+	defer cancel()
+	if err := n.LogUnsaved(ctx); err != nil {
+		u.Why = errors.Join(u.Why, err)
+		return u
+	}
+	u.LoggedIn = n.Dir.Intent()
+	return u
+}
+
 // giveUp returns the error that describes the loss from an abandoned stop.
 func (s *server) giveUp() error {
 	if s.open.Load() == nil {
 		return fsapi.Errorf(fsapi.IO, "aborted during start-up: no data was lost")
 	}
-	u := s.unsaved()
+	u := s.logUnsaved()
 	if u.Nothing() {
 		return fsapi.Errorf(fsapi.IO, "shutdown aborted: all writes are stored, and the next start finishes the cleanup")
 	}
 	lost := fsapi.Errorf(fsapi.IO, "shutdown aborted: lost %v; no fsync had confirmed them", &u)
+	if u.LoggedIn != "" {
+		lost = fsapi.Errorf(fsapi.IO, "shutdown aborted: %v are not stored; keep %s, from which the next start stores them", &u, u.LoggedIn)
+	}
 	if u.Why != nil {
 		lost = fsapi.Errorf(fsapi.IO, "%w (%s)", lost, problem.OneLine(u.Why))
 	}

@@ -84,7 +84,7 @@ func newStack(p *agent.Part, cfg config.Config, log *slog.Logger, prompt keyring
 	s.newMonitors()
 	s.newStaging()
 	s.store = store.New(store.Options{
-		Config: cfg, Log: log, Asked: prompt, Leader: s.storeLeader(), RollForward: recovery.RollForward,
+		Config: cfg, Log: log, Asked: prompt, Leader: s.storeLeader(), RollForward: recovery.RollForward, SalvageBatches: recovery.SalvageBatches,
 		CheckDismiss: recovery.CheckDismiss, Repaired: s.notices.Repaired,
 		OnOpen:    s.configureVolume,
 		OnDelete:  func(ctx context.Context, v *volumes.Volume) error { return s.sites.Forget(ctx, v) },

@@ -281,5 +281,6 @@ func (n *Store) configureVolume(ctx context.Context, o *local.Options) error {
 	if n.Follower != nil {
 		o.CatchUp = n.Follower.engine.CatchUp
 	}
+	o.Intents = n.intentsOf(o.Volume)
 	return n.o.OnOpen(ctx, o)
 }

@@ -2,7 +2,6 @@ package store
 
 import (
 	"cmp"
-	"context"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
@@ -16,12 +15,6 @@ func newOutages(n *Store) *local.Outages {
 		ReadWait:    n.Config.Read.OutageWait,
 		LogInterval: n.logInterval(),
 		LogInBucket: n.Config.Engine.Bucket(),
-		JournalRoom: func(ctx context.Context) int64 { return n.Space.JournalRoom(ctx) },
-		PauseSweeps: func() func() { return n.Upkeep.PauseSweeps() },
-		PackJournal: func(ctx context.Context) error {
-			report, err := n.Upkeep.Pack(ctx)
-			return cmp.Or(err, report.WaitCause)
-		},
 		Probe:       func() { n.Drives.ProbeSoon() },
 		ReadBlocked: func() error { return drives.ReadsHang(n.Drives) },
 		SyncBlocked: func(copies []policy.Copy, ackRemote bool) error { return syncBlocked(n, copies, ackRemote) },

@@ -61,6 +61,9 @@ type Options struct {
 
 	// RollForward is drives.Options.RollForward for the store's data directory.
 	RollForward func(ctx context.Context, n *datadir.Node, from []drive.Drive, after clock.Stamp, path func(meta.DriveRecord) string) error
+	// SalvageBatches recreates, in a directory of lost+found, the files of batches that the metadata has gone on without. It adds
+	// them to copies. No volume is open yet.
+	SalvageBatches func(ctx context.Context, n *Store, batches kv.Source, dir string, copies SalvagedFiles) error
 	// CheckDismiss is drives.Options.CheckDismiss for the open store.
 	CheckDismiss func(context.Context, *Store, fsapi.DriveID) error
 	// Repaired is called after a copy on a drive was repaired. drive is "" for the metadata in the data
@@ -132,6 +135,7 @@ type Store struct {
 
 	o         Options
 	heat      *heat.Table
+	intents   intentState
 	openedSeq kv.Seq      // the last batch before this process
 	openedAt  clock.Stamp // of the embedded metadata, before this process changed it
 
@@ -229,7 +233,7 @@ func (n *Store) openEngine(ctx context.Context, mode datadir.Mode) error {
 		return err
 	}
 	n.Engine = e
-	n.OnClose(e.Close)
+	n.OnClose(n.closeEngine)
 	return nil
 }
 
@@ -240,6 +244,9 @@ func (n *Store) bucketEngine(ctx context.Context) (kv.Engine, error) {
 		return nil, err
 	}
 	n.SharedEngine = e
+	if err := n.redoBatches(ctx, e); err != nil {
+		return nil, errors.Join(err, e.Close())
+	}
 	if err = e.Sync(ctx); err == nil { // fails if a full bucket has deferred the engine's own takeover
 		err = n.TakeOver(ctx)
 	}
@@ -351,7 +358,7 @@ func (n *Store) OpenVolumes(ctx context.Context, mode datadir.Mode) error {
 	o := volumes.Options{
 		Config: &n.Config, Keys: n.Keys, Engine: n.Engine, Meta: n.Meta, Drives: n.Drives, Blob: n.Blob, Upkeep: n.Upkeep, Backups: n.Backups,
 		Budget: n.Budget, Trace: n.Trace, Clock: n.Clock, Log: n.Log, Shared: n.IsShared(), Follower: n.Follower != nil, RenewKeys: n.Follower.renewKeys,
-		Sessions: n.Sessions.Load, Context: n.Context, Go: n.background.Go, OnOpen: n.configureVolume, OnDelete: n.o.OnDelete, OnReclaim: n.o.OnReclaim,
+		Sessions: n.Sessions.Load, Context: n.Context, Go: n.background.Go, OnOpen: n.configureVolume, OnDelete: n.o.OnDelete, OnReclaim: n.reclaimVolume,
 	}
 	if l := n.o.Leader; l != nil {
 		o.Confirm = l.Confirm
@@ -375,7 +382,7 @@ func (n *Store) OpenVolumes(ctx context.Context, mode datadir.Mode) error {
 	if n.Shares, err = tokens.OpenShares(ctx, n.Tokens, n.Volumes.Feed()); err != nil {
 		return err
 	}
-	if err := n.Volumes.Open(ctx, mode); err != nil {
+	if err := n.openVolumesWithIntents(ctx, mode); err != nil {
 		return err
 	}
 	if mode == datadir.OpenOrCreate && !n.Drives.Guard.ReadOnly() {
@@ -392,6 +399,9 @@ func (n *Store) Start(ctx context.Context) error {
 		return err
 	}
 	n.Drives.ExpectArrivals()
+	if n.intents.batches != nil { // it must outlast a takeover, unlike the WriterLoops
+		n.Run(n.ctx, "intent log", n.logLateBatches)
+	}
 	return nil
 }
 

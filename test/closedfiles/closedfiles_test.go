@@ -68,7 +68,7 @@ func runFaults(t *testing.T, prefix string, l layout, faults []fault) {
 		timings = append(timings, []timing{after, during}[i%2])
 	}
 	for _, f := range faults {
-		if f.cluster && l.nodes == 1 {
+		if f.cluster && l.nodes == 1 || f.bucket == bucketStore && l.nodes > 1 {
 			continue
 		}
 		t.Run(prefix+"-"+f.name, func(t *testing.T) {

@@ -17,7 +17,7 @@ type fault struct {
 	name     string
 	strike   func(*round)
 	cluster  bool // only for a cluster
-	bucket   bool // the files' only drive is a bucket
+	bucket   bucketUse
 	harmless bool // no program may fail
 }
 
@@ -54,19 +54,22 @@ var faults = []fault{
 		r.lookFor(r.seconds(2, 15))
 	}},
 	{name: "partition", cluster: true, strike: func(r *round) { r.awaitOne(); r.primary.setCable(false); r.lookFor(r.seconds(15, 30)) }},
-	{name: "drive", bucket: true, strike: func(r *round) { r.awaitOne(); r.bucket.setCable(false); r.lookFor(r.seconds(5, 60)) }},
-	{name: "drive-kill", bucket: true, strike: func(r *round) {
-		r.awaitOne()
-		r.bucket.setCable(false)
-		r.wait(r.seconds(20, 40))
-		r.crashLater(r.primary)
-	}},
-	{name: "drive-crash", bucket: true, strike: func(r *round) {
+	{name: "drive", bucket: bucketDrive, strike: func(r *round) { r.awaitOne(); r.bucket.setCable(false); r.lookFor(r.seconds(5, 60)) }},
+	{name: "drive-kill", bucket: bucketDrive, strike: (*round).crashInOutage},
+	{name: "store-kill", bucket: bucketStore, strike: (*round).crashInOutage},
+	{name: "drive-crash", bucket: bucketDrive, strike: func(r *round) {
 		r.awaitOne()
 		r.bucket.setCable(false)
 		r.wait(r.seconds(2, 20))
 		r.crashLater(r.clients()...)
 	}},
+}
+
+func (r *round) crashInOutage() {
+	r.awaitOne()
+	r.bucket.setCable(false)
+	r.wait(r.seconds(0, 40))
+	r.crashLater(r.primary)
 }
 
 func faultsNamed(names ...string) []fault {

@@ -32,6 +32,15 @@ type layout struct {
 	kinds          []mountKind
 }
 
+// bucketUse says what a site keeps in a bucket.
+type bucketUse int
+
+const (
+	noBucket    bucketUse = iota
+	bucketDrive           // the only copy of workDir
+	bucketStore           // everything, which only a single server can
+)
+
 // site is a server or a cluster, with its clients.
 type site struct {
 	*network
@@ -41,11 +50,18 @@ type site struct {
 	bucket   *machine // holds the only copy of workDir; nil if the servers' disks do
 }
 
-func newSite(t *testing.T, l layout, withBucket bool) *site {
+func newSite(t *testing.T, l layout, use bucketUse) *site {
 	s := &site{network: newNetwork(t)}
+	var bucketURL string
+	if use != noBucket {
+		bucketURL = s.addBucket()
+	}
 	for i := range l.nodes {
 		node := &mount{machine: s.addMachine(fmt.Sprint("n", i+1), l.server), site: s, kind: ownMount}
 		config := fmt.Sprintf("[cluster]\nname = %q\n[rest]\nlisten = \"0.0.0.0:7420\"\n[tls]\nmode = \"own\"\n", node.name)
+		if use == bucketStore {
+			config += fmt.Sprintf("[engine]\nkind = \"bucket\"\nurl = %q\n", bucketURL)
+		}
 		must(t, os.WriteFile(node.Path("strake.toml"), []byte(config), 0o600))
 		s.nodes = append(s.nodes, node)
 	}
@@ -54,8 +70,10 @@ func newSite(t *testing.T, l layout, withBucket bool) *site {
 	if l.nodes > 1 {
 		s.formCluster()
 	}
-	if withBucket {
-		s.addBucket()
+	if use == bucketDrive {
+		leader := s.leader()
+		leader.run("drive", "add", "cloud", bucketURL, "--tier", "cold")
+		leader.run("policy", "set", workDir, "copies=cold:1")
 	}
 	s.observer = s.addClient(observerMount, l.server)
 	for _, kind := range l.kinds {
@@ -86,7 +104,7 @@ func (s *site) formCluster() {
 	s.awaitVoters()
 }
 
-func (s *site) addBucket() {
+func (s *site) addBucket() (url string) {
 	s.bucket = s.addMachine("bucket", servers.Find(s.t, "versitygw"))
 	must(s.t, os.Mkdir(s.bucket.Path("files"), 0o755))
 	address := s.bucket.address + ":7070"
@@ -100,9 +118,7 @@ func (s *site) addBucket() {
 			return conn.Close()
 		})
 	}))
-	leader := s.leader()
-	leader.run("drive", "add", "cloud", "s3://files/strake?path-style=true&endpoint=http://"+address, "--tier", "cold")
-	leader.run("policy", "set", workDir, "copies=cold:1")
+	return "s3://files/strake?path-style=true&endpoint=http://" + address
 }
 
 // serverFlags let a command on a client reach the site.

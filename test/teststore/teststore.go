@@ -100,7 +100,7 @@ func open(ctx context.Context, o store.Options, mode datadir.Mode) (*store.Store
 }
 
 func setDefaults(o *store.Options) {
-	o.RollForward, o.CheckDismiss = recovery.RollForward, recovery.CheckDismiss
+	o.RollForward, o.CheckDismiss, o.SalvageBatches = recovery.RollForward, recovery.CheckDismiss, recovery.SalvageBatches
 	o.Repaired = func(string) {}
 	o.OnDelete = func(context.Context, *volumes.Volume) error { return nil }
 	o.OnReclaim = func(context.Context, fsapi.VolumeID) error { return nil }

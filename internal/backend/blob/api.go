@@ -89,9 +89,6 @@ type Class struct {
 	Compression policy.Compression
 	Chunking    policy.Chunking
 	AckRemote   bool `json:"-"` // ack=remote: fsync waits for pending copies; only the leader needs to know
-	// JournalOnly sends all frames of a batch to the journal, whatever the Mode and the journal's limits: the caller bounds
-	// them. Finish fails with fsapi.Busy if that would lower the redundancy of a stored chunk.
-	JournalOnly bool `json:"-"`
 }
 
 // ClassOf returns the Class of a policy. They share slices.

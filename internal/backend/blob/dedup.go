@@ -132,12 +132,10 @@ func (d *Dedup) checkSegment(ctx context.Context, c fsapi.Chunk) (dup Duplicate,
 			}
 		}
 	}
-	// One hung drive uses up the time of those after it, whose parts must not be given up for a frame in the journal.
-	unsure := d.class.JournalOnly && ctx.Err() != nil
 	return Duplicate{
 		Reusable: eligible && (enough || complete) && (!cheapToRead || s.canDecrypt(ctx, d.vol, c)),
 		Want:     seg.Want,
-		Intact:   tolerance.Achieved(seg.Copies, func(id fsapi.DriveID) bool { return !reached[id] && !unsure }),
+		Intact:   tolerance.Achieved(seg.Copies, func(id fsapi.DriveID) bool { return !reached[id] }),
 	}, nil
 }
 

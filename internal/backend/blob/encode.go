@@ -74,7 +74,7 @@ func (b *Batch) encodeChunk(it *pendingChunk) error {
 	if b.dedupWithinBatch(it) || it.deduplicated {
 		return nil
 	}
-	if !b.class.JournalOnly && b.size.Load() > int64(b.store.o.JournalMaxBytes) {
+	if b.size.Load() > int64(b.store.o.JournalMaxBytes) {
 		if err := b.dedupAgainstIndex(it); err != nil || it.deduplicated {
 			return err
 		}

@@ -22,9 +22,7 @@ func (b *Batch) Finish(ctx context.Context, mode Mode) (*fsapi.StoredData, error
 	defer unhook()
 	defer b.Abort()
 	b.drain()
-	if b.class.JournalOnly {
-		mode = Auto
-	} else if full := b.store.o.JournalFull; mode == Auto && full != nil && full() {
+	if full := b.store.o.JournalFull; mode == Auto && full != nil && full() {
 		mode = Segment
 	}
 	st := &fsapi.StoredData{}
@@ -59,9 +57,6 @@ func (b *Batch) flushOutput(mode Mode, st *fsapi.StoredData) error {
 		} else if ok {
 			return b.journalStaged(st)
 		}
-	}
-	if b.class.JournalOnly {
-		return fsapi.Errorf(fsapi.Busy, "store data: a chunk that other files share would have fewer copies in the journal")
 	}
 	if err := b.out.spillStaged(); err != nil {
 		return err

@@ -34,8 +34,7 @@ func (o *batchOutput) placeChunk(it *pendingChunk) *frameSlot {
 	}
 	n := int64(o.b.frameSize(it))
 	o.b.size.Add(n)
-	fitsJournal := o.cur == nil && it.oldLoc.IsZero() && o.bytes+n <= int64(o.b.store.o.JournalMaxBytes)
-	if fitsJournal || o.b.class.JournalOnly {
+	if o.cur == nil && it.oldLoc.IsZero() && o.bytes+n <= int64(o.b.store.o.JournalMaxBytes) {
 		o.b.detachBody(it)
 		o.staged = append(o.staged, it)
 		o.bytes += n

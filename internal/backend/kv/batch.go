@@ -214,3 +214,20 @@ func cutBytes(b []byte, limit uint64) (s, rest []byte, ok bool) {
 	end := w + int(n)
 	return b[w:end:end], b[end:], true
 }
+
+// Apply repeats the batch's operations in a transaction. It returns fsapi.Corrupt for an unknown kind.
+func (b Batch) Apply(tx Tx) error {
+	for _, op := range b.Ops {
+		switch op.Kind {
+		case OpPut:
+			tx.Put(op.Key, op.Value)
+		case OpDelete:
+			tx.Delete(op.Key)
+		case OpAdd:
+			tx.Add(op.Key, op.Delta)
+		default:
+			return fsapi.Errorf(fsapi.Corrupt, "a batch holds an operation of kind %d", op.Kind)
+		}
+	}
+	return nil
+}

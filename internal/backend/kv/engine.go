@@ -26,6 +26,8 @@ type Config struct {
 	// replay after a log failure. With a Recoverer, Update syncs first once half of the limit is unsynced. Concurrent
 	// Updates may exceed the limit. 0 means DefaultTailBytes.
 	TailBytes int64
+	// RetainUnsynced keeps unsynced batches for tails even beyond TailBytes. Store.Admit must bound them.
+	RetainUnsynced bool
 	// SlowSync indicates that Store.Sync may block for long, as over a network. It then always runs in its own
 	// goroutine, so that callers can cancel their wait.
 	SlowSync bool
@@ -60,6 +62,7 @@ type engine struct {
 	versions   *versionTable
 	openSeq    Seq  // the last batch at open; versions covers only later batches
 	isFollower bool // batches come from another engine, and versions is not maintained
+	recovers   bool // store is a Recoverer
 	syncGroup  syncGroup
 	txs        sync.Pool // *tx
 	views      sync.Pool // *view
@@ -100,6 +103,7 @@ func newEngine(s Store, c *Config) *engine {
 		hlc: clock.NewHLC(c.Clock, c.Last.Stamp), versions: newVersionTable(), openSeq: c.Last.Seq,
 		retrySem: make(chan struct{}, 1), calls: newCallTracker(), recovery: newRecovery(),
 	}
+	_, e.recovers = s.(Recoverer)
 	e.txs.New = func() any { return &tx{view: view{e: e}} }
 	e.views.New = func() any { return &view{e: e, issuesTokens: !e.isFollower} }
 	e.syncGroup = syncGroup{syncLog: e.syncStore, clock: e.clock, detached: c.SlowSync, maxRunning: max(c.MaxConcurrentSyncs, 1)}
@@ -114,8 +118,7 @@ func (e *engine) loadHistory(c Config) error {
 			base = c.BeforeRecovered
 		}
 	}
-	_, retainUnsynced := e.store.(Recoverer)
-	e.history = newHistory(c.TailBytes, retainUnsynced, base)
+	e.history = newHistory(c.TailBytes, e.recovers || c.RetainUnsynced, base)
 	for _, b := range c.Recovered {
 		if want := e.history.head.Load().Seq + 1; b.Seq != want {
 			return fsapi.Errorf(fsapi.Corrupt, "kv: log has batch %d where %d should be", b.Seq, want)
@@ -174,7 +177,7 @@ func (e *engine) Update(ctx context.Context, opts UpdateOptions, fn func(tx Tx) 
 		return 0, err
 	}
 	defer e.leave()
-	seq, err := e.retryUntilCommitted(ctx, fn)
+	seq, err := e.retryUntilCommitted(ctx, opts.Stamp, fn)
 	if err != nil || seq == 0 || !opts.Sync {
 		return seq, err
 	}
@@ -182,9 +185,10 @@ func (e *engine) Update(ctx context.Context, opts UpdateOptions, fn func(tx Tx) 
 }
 
 // retryUntilCommitted runs fn until it commits or fails, escalating after each conflict.
-func (e *engine) retryUntilCommitted(ctx context.Context, fn func(tx Tx) error) (Seq, error) {
+func (e *engine) retryUntilCommitted(ctx context.Context, stamp clock.Stamp, fn func(tx Tx) error) (Seq, error) {
 	t := e.txs.Get().(*tx)
 	defer e.releaseTx(t)
+	t.stamp = stamp
 	serialized := false
 	for conflicts := 0; ; conflicts++ {
 		if ctx.Err() != nil {
@@ -230,7 +234,7 @@ func (e *engine) admit(ctx context.Context) error {
 	if err := e.store.Admit(ctx); err != nil {
 		return err
 	}
-	if e.history.retainUnsynced && e.history.unsyncedBytes() > e.history.maxBytes/2 {
+	if e.recovers && e.history.unsyncedBytes() > e.history.maxBytes/2 {
 		return e.syncGroup.wait(ctx)
 	}
 	return nil
@@ -310,6 +314,10 @@ func (e *engine) commitLocked(t *tx, batch []byte) (Seq, error) {
 		return 0, err
 	}
 	p := Position{Seq: e.history.head.Load().Seq + 1, Stamp: e.hlc.Next()}
+	if t.stamp != 0 {
+		p.Stamp = t.stamp
+		e.hlc.Observe(t.stamp)
+	}
 	n := len(batch)
 	enc := appendState(batch, p)
 	entry := newEntry(p, enc[:n:n])
@@ -402,7 +410,7 @@ func (e *engine) StampOf(seq Seq) (clock.Stamp, bool) { return e.history.stampOf
 func (e *engine) Stats() Stats {
 	s := Stats{
 		TailBytes: e.history.bytes.Load(), Commits: e.commits.Load(),
-		Conflicts: e.conflicts.Load(), Syncs: e.syncs.Load(),
+		Conflicts: e.conflicts.Load(), Syncs: e.syncs.Load(), Durable: e.history.durable.Load().Position,
 		LogFailures: e.recovery.failures.Load(), Failure: e.failure(),
 	}
 	if e.enter() == nil {

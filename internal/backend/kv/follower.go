@@ -30,8 +30,7 @@ func (f *Follower) Lead(s Store, c Config) Engine {
 	defer f.e.commitMu.Unlock()
 	c.Last = f.e.history.head.Load().Position
 	e := newEngine(s, &c)
-	_, retainUnsynced := s.(Recoverer)
-	e.history = f.e.history.fork(c.TailBytes, retainUnsynced)
+	e.history = f.e.history.fork(c.TailBytes, e.recovers)
 	return e
 }
 

@@ -94,6 +94,8 @@ type Seq uint64
 type UpdateOptions struct {
 	// Sync makes the batch durable before Update returns.
 	Sync bool
+	// Stamp, unless it is 0, replaces the time of the commit, to redo a batch. It must be later than that of the last batch.
+	Stamp clock.Stamp
 }
 
 // Reader reads one snapshot. Returned slices are valid until the function that
@@ -178,6 +180,8 @@ type Batch struct {
 type Stats struct {
 	DiskBytes, LogBytes, TailBytes int64
 	Commits, Conflicts, Syncs      int64
+	// Durable is the newest durable batch.
+	Durable Position
 	// LogFailures counts log failures. Failure is the error with which Updates currently fail, or nil.
 	LogFailures int64
 	Failure     error

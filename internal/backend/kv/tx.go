@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -117,8 +118,9 @@ type tx struct {
 	base      *historyEntry // the read set is validated against the batches after this one
 	reads     readSet
 	writes    writeSet
-	scanning  int  // Scans in progress
-	staleRead bool // a key accepted by UnchangedSince may have changed before the snapshot was opened
+	stamp     clock.Stamp // UpdateOptions.Stamp
+	scanning  int         // Scans in progress
+	staleRead bool        // a key accepted by UnchangedSince may have changed before the snapshot was opened
 }
 
 var _ Tx = (*tx)(nil)

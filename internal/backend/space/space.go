@@ -103,28 +103,9 @@ func (b *Budget) JournalBytes(ctx context.Context) int64 {
 }
 
 // JournalLimit returns the journal's maximum size in bytes, or 0 if the disks are so large that regular packing
-// bounds it.
+// bounds it. The limit is a small fraction of each disk, because journal data is stored in the metadata's logs
+// and tables, and in its copy on every drive.
 func (b *Budget) JournalLimit() int64 {
-	limit := b.diskShare()
-	if limit >= 4*b.o.PackBytes {
-		return 0
-	}
-	return max(limit, osfs.MinUnit/2)
-}
-
-// JournalRoom returns how many more bytes the journal may take while it cannot be packed, or 0 if that is not known.
-func (b *Budget) JournalRoom(ctx context.Context) int64 {
-	const packFactor = 12 // at 16, a journal that cannot be packed blocks all writers
-	used, err := b.o.JournalBytes(ctx)
-	if err != nil || b.VotersFull() != nil {
-		return 0
-	}
-	return max(min(b.diskShare(), packFactor*b.o.PackBytes)-used, 0)
-}
-
-// diskShare returns how many bytes of journal the disks allow. That is a small fraction of each, because journal data is
-// stored in the metadata's logs and tables, and in its copy on every drive.
-func (b *Budget) diskShare() int64 {
 	const part = 16
 	limit := int64(math.MaxInt64)
 	if total := b.smallestDrive.Load(); total > 0 {
@@ -135,7 +116,10 @@ func (b *Budget) diskShare() int64 {
 			limit = min(limit, c.Total/part, (c.Avail-c.Floor())/4)
 		}
 	}
-	return limit
+	if limit >= 4*b.o.PackBytes {
+		return 0
+	}
+	return max(limit, osfs.MinUnit/2)
 }
 
 // Timing of journal trimming.

@@ -13,6 +13,8 @@ type Unsaved struct {
 	Batches uint64   // of metadata changes, where those are in a bucket
 	Failed  error    // of the last attempt to store one of the files; nil: none failed
 	Why     error    // everything that blocks saving; nil: it is in progress
+	// LoggedIn is the path of the intent log if that has all this, and otherwise empty.
+	LoggedIn string
 
 	LostFiles int      // files that already lack writes, which no waiting brings back
 	LostPaths []string // some of them

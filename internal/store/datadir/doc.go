@@ -14,6 +14,7 @@
 //	meta/          the metadata engine
 //	meta.*/        metadata that a restore is building, or has replaced (restored.go)
 //	bucket/        instead of meta/: the cache of a bucket that holds the whole store
+//	intent/        changes that an outage has kept from their drives or their bucket
 //	drives/main/   the first drive
 //	cluster/       the node's cluster membership
 //	raft/          instead of meta/: a voter's replicated metadata

@@ -44,6 +44,9 @@ func (l Layout) Cache() string { return filepath.Join(l.Path, "cache") }
 
 func (l Layout) bucket() string { return filepath.Join(l.Path, "bucket") }
 
+// Intent is the directory of the intent log.
+func (l Layout) Intent() string { return filepath.Join(l.Path, "intent") }
+
 // MainDrive is the directory of the first drive.
 func (l Layout) MainDrive() string { return filepath.Join(l.Path, "drives", "main") }
 

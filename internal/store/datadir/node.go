@@ -13,6 +13,7 @@ import (
 	"sync"
 
 	"github.com/strakefs/strake/internal/backend/drive/identity"
+	"github.com/strakefs/strake/internal/backend/intent"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/pebble"
@@ -215,4 +216,9 @@ func Hostname() string {
 		return "unknown"
 	}
 	return host
+}
+
+// IntentLog returns the directory of the intent log. The keyring must be open. It does no I/O.
+func (n *Node) IntentLog() *intent.Dir {
+	return &intent.Dir{FS: n.FS, Path: n.Dir.Intent(), Key: n.Keys.StoreKey()}
 }

@@ -140,6 +140,7 @@ type lateFiles struct {
 	meta           *meta.Store
 	dir            string
 	whole, partial int
+	onCopy         func(*meta.RemainingFile, fsapi.Ino) // is told of each new file, maybe several times; may be nil
 }
 
 // eachReadable calls fn for each extent of f whose data has survived. It passes a journal frame only if the
@@ -177,7 +178,9 @@ func (l *lateFiles) restore(ctx context.Context, r kv.Reader, f *meta.RemainingF
 			made = in.Ino
 			return fn(tx, in)
 		})
-		ino = made
+		if ino = made; err == nil && l.onCopy != nil {
+			l.onCopy(f, ino)
+		}
 		return err
 	}
 	known, chunks := int64(0), map[fsapi.ChunkID]bool{}

@@ -235,24 +235,7 @@ func (s *staged) noteMissing(ctx context.Context, f *finder) error {
 // replayInto returns the function by which a restore writes each batch to e.
 func replayInto(ctx context.Context, e kv.Engine) func(kv.Batch) error {
 	return func(b kv.Batch) error {
-		_, err := e.Update(ctx, kv.UpdateOptions{}, func(tx kv.Tx) error { return replay(tx, b.Ops) })
+		_, err := e.Update(ctx, kv.UpdateOptions{}, b.Apply)
 		return err
 	}
-}
-
-// replay applies the operations of a batch to a transaction.
-func replay(tx kv.Tx, ops []kv.Op) error {
-	for _, op := range ops {
-		switch op.Kind {
-		case kv.OpPut:
-			tx.Put(op.Key, op.Value)
-		case kv.OpDelete:
-			tx.Delete(op.Key)
-		case kv.OpAdd:
-			tx.Add(op.Key, op.Delta)
-		default:
-			return fsapi.Errorf(fsapi.Corrupt, "a batch holds an operation of kind %d", op.Kind)
-		}
-	}
-	return nil
 }

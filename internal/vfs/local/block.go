@@ -64,7 +64,7 @@ func (b *dirtyBlock) write(ps *pagePool, lo int32, p []byte) {
 
 // makeWritable moves the block to a new page unless its page covers [lo, hi) and no flush refers to that range.
 func (b *dirtyBlock) makeWritable(ps *pagePool, lo, hi int32) {
-	if b.pg != nil && !b.pg.abandoned && lo >= max(b.base, b.pinnedTo) && hi <= b.base+b.capacity {
+	if b.pg != nil && lo >= max(b.base, b.pinnedTo) && hi <= b.base+b.capacity {
 		return
 	}
 	newLo, newHi := lo, hi

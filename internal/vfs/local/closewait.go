@@ -136,10 +136,10 @@ func (wb *writeback) testDrives(ctx context.Context, n *node) error {
 // storeClosedFiles stores the files of a window when it fills up, or when the flushers have not done so in time: those may all
 // be waiting for the drives of another policy. It returns when the window is empty.
 func (wb *writeback) storeClosedFiles(w *closeWindow) {
-	if wb.canRescue() {
+	if wb.o.Intents != nil { // this goroutine may come to wait for a drive
 		done := make(chan struct{})
 		defer close(done)
-		wb.tasks.Go(func() { wb.rescueOverdueFiles(w, done) })
+		wb.tasks.Go(func() { wb.intents.logOverdueFiles(w, done) })
 	}
 	for {
 		age, full := wb.o.FlushAge+closeSlack/2, false

@@ -47,8 +47,6 @@ type closeWindow struct {
 	segmentBytes   recentSum // of batches that wrote segments
 	segmentSeconds recentSum // that those took
 	bypassedAt     time.Time // see bypassCredit
-	rescueBytes    int64     // volume.rescueLimit at rescueSeenAt
-	rescueSeenAt   time.Time
 
 	// These are used only with Outages.LogInBucket.
 	logBytes recentSum // of the files that were closed since the last closeAfterAll
@@ -101,8 +99,8 @@ func (w *closeWindow) admit(c closedFile, journalBytes int64) (step closeStep, w
 		dataIsLate  = len(w.files) > 0 && now.Sub(w.files[0].at) > w.span()
 		logIsLate   = now.Sub(w.logSeenAt) > w.v.o.Outages.LogInterval+closeSlack
 		provenBytes = w.provenBytesLocked(now)
-		credit      = min(provenBytes, w.rescueBytes) // the journal must be able to stand in
-		full        = c.bytes > 0 && w.bytes+c.bytes > journalBytes+credit
+		full        = c.bytes > 0 && w.bytes+c.bytes > journalBytes+provenBytes
+		cannotLog   = w.v.o.Intents != nil && w.bytes+c.bytes >= w.v.o.Intents.Room()
 		afterPause  = now.Sub(w.lastClose) > closeSlack
 	)
 	if afterPause {
@@ -111,7 +109,7 @@ func (w *closeWindow) admit(c closedFile, journalBytes int64) (step closeStep, w
 	w.logBytes.add(float64(c.logBytes), now, w.span())
 	logIsFull := w.v.o.Outages.LogInBucket && w.logBytes.sum > max(w.logLimit, minLogBytes)
 	switch {
-	case failing, dataIsLate, logIsLate:
+	case failing, dataIsLate, logIsLate, cannotLog:
 		return closeAfterSync, false
 	case logIsFull:
 		return closeAfterAll, false
@@ -129,7 +127,7 @@ func (w *closeWindow) admit(c closedFile, journalBytes int64) (step closeStep, w
 	}
 	w.files = append(w.files, c)
 	w.bytes += c.bytes
-	if provenBytes > 0 && w.bytes > journalBytes+credit/2 && w.taken == 0 { // before closes have to wait
+	if provenBytes > 0 && w.bytes > journalBytes+provenBytes/2 && w.taken == 0 { // before closes have to wait
 		chans.Wake(w.hurry)
 	}
 	watch, w.watched = !w.watched, true
@@ -171,16 +169,15 @@ func (w *closeWindow) takeDue(age time.Duration) []closedFile {
 	return slices.Clone(w.files[first:w.taken])
 }
 
-// overdue returns the files that their drives should have stored by now.
+// overdue returns all files if the oldest should have been stored by now, and otherwise none.
 func (w *closeWindow) overdue() []closedFile {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.dropStoredLocked()
-	count, now := 0, w.v.now()
-	for count < len(w.files) && now.Sub(w.files[count].at) > w.span()+closeSlack/2 {
-		count++
+	if len(w.files) == 0 || w.v.now().Sub(w.files[0].at) <= w.span() {
+		return nil
 	}
-	return slices.Clone(w.files[:count])
+	return slices.Clone(w.files)
 }
 
 // keepWatching reports whether the window has files. If not, the next admit asks for a new watcher.
@@ -217,9 +214,6 @@ func (w *closeWindow) noteStored(f *flushBatch, segments []fsapi.Segment) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now, span := w.v.now(), w.span()
-	if now.Sub(w.rescueSeenAt).Abs() > closeSlack/8 { // it reads the metadata
-		w.rescueBytes, w.rescueSeenAt = w.v.rescueLimit(), now
-	}
 	if !slices.ContainsFunc(segments, hasWantedCopy) {
 		w.bypassedAt = now
 		return

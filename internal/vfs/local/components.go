@@ -72,7 +72,7 @@ type writeback struct {
 	groupCommit  groupCommit
 	offloads     offloadTable
 	windows      closeWindows
-	rescued      rescuedSet
+	intents      intentLog
 	lossRecords  lossRecords
 	pathOf       func(fsapi.Ino) (string, error) // for the log
 	fencedLogged atomic.Bool                     // the loss of leadership has been logged
@@ -116,6 +116,7 @@ func (fs *FS) initComponents(o Options) {
 	w := &fs.writeback
 	w.volume, w.names, w.inherited, w.budget = v, &fs.names, &fs.inherited, o.Budget
 	w.pages.budget, w.windows.v = o.Budget, v
+	w.intents.volume, w.intents.nodes, w.intents.files = v, n.nodes, map[*node]loggedFile{}
 	w.pathOf = func(ino fsapi.Ino) (string, error) { return vfs.PathOf(v.ctx, fs, ino) }
 	w.queue = newFlushQueue(o.FlushAge, fs.now, o.Budget, &v.dirty)
 	l := &fs.admission

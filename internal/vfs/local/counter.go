@@ -19,6 +19,8 @@ import (
 //   - N3: each start of a volume continues above all values that were ever visible, because a crash leaves no record of
 //     those that it rolled back. Promoting a replica counts as a start: the lost site exposed values that never
 //     arrived.
+//   - N4: a partial flush of a file in the intent log stores a counter above those of the writes that it completes. An fsync
+//     may rely on that flush, so a replay of older writes must notice it.
 
 // nextDirtyCounter returns the counter after c for a change in memory (N1).
 func nextDirtyCounter(c uint64) uint64 {

@@ -119,7 +119,7 @@ func put(file []byte, off int, p []byte) []byte {
 // back.
 func (m *dirtyModel) stage() {
 	if m.open == nil {
-		m.open = &carried{leg: &inodeFlush{batch: &flushBatch{}, n: m.n, truncateAt: noTruncate}}
+		m.open = &carried{leg: &inodeFlush{n: m.n, truncateAt: noTruncate}}
 	}
 	l := m.open.leg
 	staged, res := l.collectLocked(&m.ps, slabSize)

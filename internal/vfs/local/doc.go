@@ -26,7 +26,8 @@
 // Concurrent fsyncs of small files use group commit: one caller flushes all their data in one batch and syncs the log,
 // while the next group forms. The waiting callers hold no lock.
 //
-// A close waits like an fsync unless write-back is expected to store the file within seconds: see closewait.go.
+// A close waits like an fsync unless write-back is expected to store the file within seconds: see closewait.go. If it
+// then does not, the file is copied to the intent log: see intentlog.go.
 //
 // # Directory leases
 //
@@ -64,7 +65,7 @@
 //	admission.commitMu
 //	node.ns                 several: by inode number, or TryLock
 //	diskTable.mu
-//	LockTable.mu, closeWindow.mu
+//	LockTable.mu, closeWindow.mu, intentLog.mu
 //	node.mu                 of a file before that of its clone: see stable.go
 //	cacheShard.mu, Budget.mu, dirtySet.mu, the mutexes of the dirty queue and of the delegations
 //
@@ -78,6 +79,6 @@
 // New starts Options.Flushers flushers, which take nodes from the dirty queue; a ticker, which wakes them when a node
 // is due; the janitor, which reclaims storage, expires the trash and applies automatic retention; and one that counts
 // usage for quotas while the stored counters are incomplete. A flusher starts one more goroutine for each full batch of
-// a large file, at most one per file at a time. Each storage policy has one while closed files are not stored, and each
-// warning about a file and each end of a loss has one. Close waits for all of them.
+// a large file, at most one per file at a time. Each storage policy has two while closed files are not stored. The intent
+// log has one while it has files, and so has each warning about a file and each end of a loss. Close waits for all of them.
 package local

@@ -522,13 +522,6 @@ func (wb *writeback) syncNode(ctx context.Context, n *node) error {
 
 // syncLocal flushes n and syncs the metadata log. It waits for no copy to a bucket drive.
 func (wb *writeback) syncLocal(ctx context.Context, n *node) error {
-	if err := wb.flushAndSyncLog(ctx, n); err != nil {
-		return err
-	}
-	return wb.packRescuedOf(ctx, n)
-}
-
-func (wb *writeback) flushAndSyncLog(ctx context.Context, n *node) error {
 	if !needsSegment(n) {
 		if done, err := wb.syncInGroup(ctx, n); done {
 			return err

@@ -183,21 +183,13 @@ func (wb *writeback) addPieces(f *flushBatch, l *inodeFlush, pieces []flushPiece
 	for i := range pieces {
 		p := &pieces[i]
 		if complete && len(pieces) == 1 && wb.canInline(l, p) {
-			err = f.blobs.AddInline(f.ctx, l.n.ino, p.data)
-			if f.isDiverted() { // run stores the piece
-				err = nil
-			}
+			err = f.blobs.AddInline(wb.ctx, l.n.ino, p.data)
 			f.bytes += int64(len(p.data))
 			noteChunked(l.n, 0, 0, p.end(), true, f.policy.Chunking)
 			return accepted + int64(len(p.data)), err
 		}
 		hold := i == len(pieces)-1 && mayHoldBack(p)
-		n, err := f.blobs.Add(f.ctx, l.n.ino, p.off, p.data, hold)
-		if f.isDiverted() { // run stores the whole piece
-			accepted += int64(len(p.data))
-			f.bytes += int64(len(p.data))
-			continue
-		}
+		n, err := f.blobs.Add(wb.ctx, l.n.ino, p.off, p.data, hold)
 		if err != nil {
 			return accepted, err
 		}
@@ -249,7 +241,7 @@ func (wb *writeback) startBatch(n *node, f *flushBatch) error {
 // abortBatch fails a batch that has not started. Its data becomes dirty again.
 func (wb *writeback) abortBatch(n *node, f *flushBatch, err error) {
 	wb.sealBatch(f)
-	f.awaitUnlessDiverted(f.blobs.Abort)
+	f.blobs.Abort()
 	if f.prev != nil {
 		<-f.prev.done
 	}
@@ -338,13 +330,11 @@ func (wb *writeback) abortIfDeleted(n *node) {
 
 func (wb *writeback) dropEmptyBatch(f *flushBatch) {
 	f.blobs.Abort()
-	f.cancel(nil)
 	for _, l := range f.inodes {
 		l.n.mu.Lock()
 		l.detachLocked()
 		l.n.mu.Unlock()
 	}
-	f.releaseJournal()
 	close(f.done)
 }
 
@@ -401,7 +391,7 @@ func (wb *writeback) needsFlush(n *node) bool {
 // write-back that nobody waits for: see smallFileBatcher.
 func (wb *writeback) flushGroup(group []*node, preferSegments bool) {
 	g := smallFileBatcher{wb: wb, maxBytes: maxSharedBatchBytes, preferSegments: preferSegments}
-	var alone, big, withStaged []*node
+	var big, withStaged []*node
 	for _, n := range group {
 		n.mu.Lock()
 		n.queued = false
@@ -410,9 +400,7 @@ func (wb *writeback) flushGroup(group []*node, preferSegments bool) {
 		n.mu.Unlock()
 		switch {
 		case !gone && small:
-			if !g.addQueued(n) {
-				alone = append(alone, n)
-			}
+			g.addQueued(n)
 		case hasStaged:
 			withStaged = append(withStaged, n)
 		default:
@@ -422,12 +410,6 @@ func (wb *writeback) flushGroup(group []*node, preferSegments bool) {
 	g.flush()
 	for _, f := range g.failed {
 		wb.retryEach(f)
-	}
-	for _, n := range alone {
-		if n.flushMu.TryLock() { // else another goroutine is flushing it
-			_ = wb.flushNodeLocked(n)
-			n.flushMu.Unlock()
-		}
 	}
 	wb.flushStagedFiles(withStaged)
 	for _, n := range big {
@@ -497,8 +479,7 @@ func (wb *writeback) requeue(n *node) {
 	}
 }
 
-// smallFileBatcher packs many small files into shared batches. While it waits for a batch it holds no node.flushMu of files
-// outside it, which a rescue could not reach.
+// smallFileBatcher packs many small files into shared batches.
 type smallFileBatcher struct {
 	wb *writeback
 	// maxBytes limits the dirty bytes of a batch with several files.
@@ -514,37 +495,33 @@ type smallFileBatcher struct {
 	locked     []*node // the files of batch, whose node.flushMu is held
 }
 
-// addQueued adds a file from the queue, unless another goroutine is flushing it. It returns false if n needs a batch of its own.
-func (b *smallFileBatcher) addQueued(n *node) bool {
+// addQueued adds a file from the queue, unless another goroutine is flushing it.
+func (b *smallFileBatcher) addQueued(n *node) {
 	fs := b.wb
 	if !n.flushMu.TryLock() {
-		return true
+		return
 	}
 	if n.lastBatch != nil || n.openBatch != nil {
+		_ = fs.flushNodeLocked(n)
 		n.flushMu.Unlock()
-		return false
+		return
 	}
 	if !fs.needsFlush(n) { // fsync has stored it since it was queued
 		n.flushMu.Unlock()
-		return true
+		return
 	}
 	pol, err := fs.inherited.policyOf(fs.ctx, n)
 	if err != nil {
 		_ = fs.recordError(n, err)
 		n.flushMu.Unlock()
-		return true
+		return
 	}
 	if hasDueSeam(n, pol) {
+		_ = fs.flushNodeLocked(n)
 		n.flushMu.Unlock()
-		return false
-	}
-	if !b.fits(n, pol) {
-		n.flushMu.Unlock()
-		b.flush()
-		return b.addQueued(n)
+		return
 	}
 	b.addLocked(n, pol)
-	return true
 }
 
 // addForSync adds n if it is dirty. It returns false if the caller must flush n separately.
@@ -569,23 +546,16 @@ func (b *smallFileBatcher) addForSync(n *node) bool {
 		n.flushMu.Unlock()
 		return false
 	}
-	if !b.fits(n, pol) {
-		n.flushMu.Unlock()
-		b.flush()
-		return b.addForSync(n)
-	}
 	b.addLocked(n, pol)
 	return true
 }
 
-// fits reports whether n can join the current batch.
-func (b *smallFileBatcher) fits(n *node, pol *effectivePolicy) bool {
-	return b.batch == nil || b.batch.policy.key == pol.key && b.batch.bytes+n.dirtyBytes() <= b.maxBytes
-}
-
-// addLocked adds n's dirty data, which fits. REQUIRES n.flushMu, which finishBatch unlocks.
+// addLocked adds n's dirty data. REQUIRES n.flushMu, which finishBatch unlocks.
 func (b *smallFileBatcher) addLocked(n *node, pol *effectivePolicy) {
 	fs := b.wb
+	if b.batch != nil && (b.batch.policy.key != pol.key || b.batch.bytes+n.dirtyBytes() > b.maxBytes) {
+		b.flush()
+	}
 	if b.batch == nil {
 		b.batch = fs.newFlushBatch(pol)
 	}
@@ -623,7 +593,7 @@ func (b *smallFileBatcher) flush() {
 func (b *smallFileBatcher) abort(err error) {
 	f := b.batch
 	b.seal()
-	f.awaitUnlessDiverted(f.blobs.Abort)
+	f.blobs.Abort()
 	f.complete(0, err)
 	b.finishBatch()
 }
@@ -891,9 +861,6 @@ func (fs *FS) Syncfs(ctx context.Context) error {
 	}
 	return awaitSync(ctx, &fs.volume, &pol, func(ctx context.Context) error {
 		if err := detach(ctx, &fs.volume, fs.writeback.flushVolume); err != nil {
-			return err
-		}
-		if err := fs.writeback.packRescued(ctx, allRescued); err != nil {
 			return err
 		}
 		fs.writeback.windows.reset() // people sync before they unplug a disk or a cable

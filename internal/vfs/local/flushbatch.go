@@ -2,11 +2,9 @@ package local
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"math"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
@@ -30,13 +28,6 @@ type flushBatch struct {
 	done             chan struct{} // closed on completion; err is valid then
 	err              error
 	callerHandlesErr bool // completeFlush does not record an error: the batch's creator handles it
-
-	// ctx is that of blobs. Any goroutine may cancel it with errDiverted. Both are nil if another machine stores the data.
-	ctx    context.Context
-	cancel context.CancelCauseFunc
-
-	collectedBytes atomic.Int64 // at least bytes, for other goroutines
-	reservedBytes  int64        // its part of Outages.reservedBytes; guarded by Outages.mu
 }
 
 // inodeFlush is one inode's part of a flushBatch.
@@ -50,6 +41,7 @@ type inodeFlush struct {
 	door        string     // for the change event
 	// coveredChange is a change counter whose dirty data is all in this or earlier flushes, or 0. Guarded by n.mu.
 	coveredChange uint64
+	minChange     uint64 // the stored counter must exceed it (N4 in counter.go)
 	// lastAppend is a session's last append if this flush may contain some of it, or nil.
 	lastAppend *replayableWrites
 	pieces     []flushPiece      // sorted within each call of collectLocked
@@ -69,10 +61,9 @@ type flushPiece struct {
 func (p *flushPiece) end() int64 { return p.off + int64(len(p.data)) + p.stagedLen }
 
 func (wb *writeback) newFlushBatch(pol *effectivePolicy) *flushBatch {
-	ctx, cancel := context.WithCancelCause(wb.ctx)
 	return &flushBatch{
 		wb: wb, policy: pol, started: wb.now(), done: make(chan struct{}),
-		blobs: wb.o.Blob.NewBatch(ctx, wb.vol, pol.class), ctx: ctx, cancel: cancel,
+		blobs: wb.o.Blob.NewBatch(wb.ctx, wb.vol, pol.class),
 	}
 }
 
@@ -81,9 +72,6 @@ func (f *flushBatch) addInodeLocked(n *node) *inodeFlush {
 	l := &inodeFlush{batch: f, n: n, truncateAt: noTruncate}
 	f.inodes = append(f.inodes, l)
 	n.flushes = append(n.flushes, l)
-	if n.storedChange < n.rescueChange {
-		f.divert()
-	}
 	return l
 }
 
@@ -129,7 +117,6 @@ func (f *inodeFlush) collectLocked(ps *pagePool, maxBytes int64) (pieces []flush
 	}
 	d.toFlush = append(d.toFlush, blocks[i:]...)
 	s.finishPiece()
-	f.batch.collectedBytes.Add(s.outBytes)
 	for _, b := range blocks[:i] {
 		d.unflushedBytes -= b.unflushedBytes()
 		b.dirty, b.flush = false, f
@@ -305,6 +292,9 @@ func (f *inodeFlush) sealLocked() {
 	n := f.n
 	f.attrMask, f.attr, f.door, f.lastAppend = n.dirtyAttrs, n.in.Attr, n.lastWriteDoor, n.lastAppendInLocked(f.pieces)
 	n.dirtyAttrs = 0
+	if n.logged {
+		f.minChange = f.coveredChange
+	}
 	if f.truncateAt != noTruncate {
 		f.attrMask |= attrSize // the truncation lowers the stored size
 	}
@@ -367,11 +357,7 @@ func (f *flushBatch) isEmpty() bool {
 // run stores the data as mode requires, commits the metadata after that of the previous batch (W2 in dirty.go), and
 // completes the flush of each inode. It returns f.err.
 func (f *flushBatch) run(mode blob.Mode) error {
-	stored, err := f.finishBlobs(mode)
-	diverted := err != nil && f.isDiverted()
-	if diverted {
-		err = nil
-	}
+	stored, err := f.blobs.Finish(f.wb.ctx, mode)
 	if f.prev != nil {
 		<-f.prev.done
 		if f.prev.err != nil && err == nil {
@@ -380,14 +366,13 @@ func (f *flushBatch) run(mode blob.Mode) error {
 		f.prev = nil
 	}
 	var seq kv.Seq
-	switch {
-	case err != nil:
-	case diverted:
-		seq, err = f.commitDiverted(mode)
-	default:
+	if err == nil {
+		if start := f.wb.o.StartUploads; start != nil && f.policy.class.AckRemote {
+			start(stored.Segments) // they may replace synced bytes, which a recovery lacks until the upload
+		}
 		seq, err = f.commitWithRetry(stored, mode)
 	}
-	if err == nil && !diverted && (len(stored.Segments) > 0 || mode == blob.Segment || f.bytes > maxJournaledBytes) {
+	if err == nil && (len(stored.Segments) > 0 || mode == blob.Segment || f.bytes > maxJournaledBytes) {
 		f.wb.windows.of(f.policy).noteStored(f, stored.Segments)
 	}
 	f.complete(seq, err)
@@ -397,9 +382,6 @@ func (f *flushBatch) run(mode blob.Mode) error {
 // complete records the outcome of the batch in each of its inodes, and wakes its waiters.
 func (f *flushBatch) complete(seq kv.Seq, err error) {
 	f.err, f.blobs = err, nil // node.lastBatch must not keep the pages alive
-	if f.cancel != nil {
-		f.cancel(nil)
-	}
 	f.wb.stats.countFlush(f)
 	if err != nil && fsapi.KindOf(err) != fsapi.Stale { // the deletion of its file is no failure
 		f.wb.windows.of(f.policy).noteFailure()
@@ -410,16 +392,12 @@ func (f *flushBatch) complete(seq kv.Seq, err error) {
 			_ = f.wb.saveLossRecord(l.n) // until flushVolume tries again, the record only lists too much
 		}
 	}
-	f.releaseJournal()
 	close(f.done)
 }
 
 // commitWithRetry commits the metadata. If garbage collection has meanwhile removed a deduplicated chunk, or a drive
 // has left (meta.ErrDriveLeft), it stores all data again.
 func (f *flushBatch) commitWithRetry(stored *fsapi.StoredData, mode blob.Mode) (seq kv.Seq, err error) {
-	if start := f.wb.o.StartUploads; start != nil && f.policy.class.AckRemote {
-		start(stored.Segments) // they may replace synced bytes, which a recovery lacks until the upload
-	}
 	for try := 0; ; try++ {
 		seq, err = f.wb.commit(f.inodes, stored)
 		if err == nil || fsapi.KindOf(err) != fsapi.Conflict || try == 3 {
@@ -461,9 +439,6 @@ func (wb *writeback) commit(inodes []*inodeFlush, stored *fsapi.StoredData) (kv.
 	byIno := map[fsapi.Ino][]fsapi.Extent{}
 	for _, e := range stored.Extents {
 		byIno[e.Ino] = append(byIno[e.Ino], e.Extent)
-	}
-	if len(inodes) > 0 {
-		defer wb.rescued.addDuplicates(inodes[0].batch.policy, stored.Extents)
 	}
 	wb.gate.RLock()
 	defer wb.gate.RUnlock()
@@ -548,7 +523,7 @@ func (wb *writeback) commitInode(tx *meta.Tx, l *inodeFlush, exts []fsapi.Extent
 	case l.attrMask&attrChange != 0:
 		change = max(change+1, l.attr.Change)
 	case l.modifiesFile():
-		change = nextPartialCounter(max(change, l.n.counterFloor()))
+		change = nextPartialCounter(max(change, l.n.counterFloor(), l.minChange))
 		if l.attrMask&attrMtime != 0 {
 			in.SetContentVersion(vfs.PartialContentVersion(in.ContentVersion(), change))
 		}

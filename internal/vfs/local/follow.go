@@ -148,7 +148,7 @@ func (fs *FS) reloadInode(ctx context.Context, ino fsapi.Ino) error {
 		n.in = *in
 		fs.writeback.markDeletedLocked(n)
 	default:
-		n.in, n.committedSize = *in, in.Size
+		n.setCommittedLocked(in)
 	}
 	return nil
 }

@@ -3,6 +3,7 @@ package local
 import (
 	"cmp"
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -73,6 +74,11 @@ func New(o Options) (*FS, error) {
 	if err := fs.writeback.loadLossRecords(); err != nil { // the other files must stay available
 		o.Log.Error("cannot read which files lack writes: some may not be reported", "volume", fs.vol, "err", err)
 	}
+	if o.Intents != nil && !o.Frozen {
+		if err := fs.replayIntents(fs.ctx); err != nil {
+			o.Log.Error("not all of the intent log could be replayed: the next start tries again", "volume", fs.vol, "err", err)
+		}
+	}
 	o.Budget.register(fs, fs.writeback.queue.wakeFlushers)
 	for range o.Flushers {
 		fs.tasks.Go(fs.writeback.runFlusher)
@@ -85,7 +91,7 @@ func New(o Options) (*FS, error) {
 }
 
 // Close makes all dirty data durable and stops the goroutines. Later calls return fsapi.Closed. An error means that
-// some data could not be stored and is lost. ctx bounds only the log sync.
+// some data could not be stored. The intent log may still have it. ctx bounds only the log sync.
 func (fs *FS) Close(ctx context.Context) error {
 	if fs.closed.Swap(true) {
 		return nil
@@ -96,6 +102,10 @@ func (fs *FS) Close(ctx context.Context) error {
 	var err error
 	if !fs.o.ReadOnly {
 		err = fs.writeback.flushVolume()
+		if fs.o.Intents != nil { // after a complete flush, this empties the log
+			logErr := fs.LogDirtyFiles(ctx)
+			err = errors.Join(err, logErr)
+		}
 		fs.reclaimer.orphans.dropAll(&fs.reclaimer)
 		err = cmp.Or(err, fs.o.Meta.Sync(ctx))
 	}

@@ -15,29 +15,42 @@ func (fs *FS) AddLostFile(ctx context.Context, f meta.LostFile) error {
 	if fs.closed.Load() {
 		return fs.errClosed()
 	}
+	fill := func(tx *meta.Tx, in *meta.Inode) error { return tx.FillLostFile(in, f) }
+	return fs.createLost(ctx, []string{meta.LostAndFoundName}, f.Name, meta.NewInode{Type: fsapi.TypeRegular, Mode: 0o600}, fill)
+}
+
+// createLost creates a file, and the directories above it that are missing, and calls fill in the same transaction.
+func (fs *FS) createLost(ctx context.Context, dirs []string, name string, file meta.NewInode, fill func(*meta.Tx, *meta.Inode) error) error {
 	m := fs.newMutation(ctx, &fsapi.Cred{}, vfs.OpMknod)
 	defer m.close()
 	return m.run(func(x *txOp) error {
 		x.tx.IgnoreVolumeQuota()
-		root, err := x.loadDir(fsapi.RootIno)
+		parent, err := x.loadDir(fsapi.RootIno)
 		if err != nil {
 			return err
 		}
-		dir, err := x.lookupRaw(root, meta.LostAndFoundName)
-		if err != nil {
-			return err
-		}
-		if dir == nil {
-			if dir, err = x.createInode(root, meta.LostAndFoundName, meta.NewInode{Type: fsapi.TypeDirectory, Mode: 0o700}); err != nil {
+		for _, name := range dirs {
+			if parent, err = x.ensureLostDir(parent, name); err != nil {
 				return err
 			}
-			x.notifyCreate(root, meta.LostAndFoundName, dir)
 		}
-		in, err := x.createInode(dir, f.Name, meta.NewInode{Type: fsapi.TypeRegular, Mode: 0o600})
+		in, err := x.createInode(parent, name, file)
 		if err != nil {
 			return err
 		}
-		x.notifyCreate(dir, f.Name, in)
-		return x.tx.FillLostFile(in, f)
+		x.notifyCreate(parent, name, in)
+		return fill(x.tx, in)
 	})
+}
+
+func (x *txOp) ensureLostDir(parent *meta.Inode, name string) (*meta.Inode, error) {
+	dir, err := x.lookupRaw(parent, name)
+	if err != nil || dir != nil {
+		return dir, err
+	}
+	if dir, err = x.createInode(parent, name, meta.NewInode{Type: fsapi.TypeDirectory, Mode: 0o700}); err != nil {
+		return nil, err
+	}
+	x.notifyCreate(parent, name, dir)
+	return dir, nil
 }

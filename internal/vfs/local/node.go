@@ -35,7 +35,6 @@ type node struct {
 	seq           kv.Seq     // of the transaction that stored in; orders installs
 	committedSize int64      // the size in the metadata
 	storedChange  uint64     // the data of all writes up to this change counter is committed
-	rescueChange  uint64     // flushes go to the journal until storedChange reaches this; 0: no rescue is running
 	writtenBytes  int64      // running total
 	closedBytes   int64      // writtenBytes at the last close that succeeded
 	dirtyAttrs    attrMask   // dirty fields of in that no flush has taken yet
@@ -67,6 +66,11 @@ type node struct {
 	entries       map[string]fsapi.Ino // cached directory entries
 	// entriesCompleteAt is the value of in.Change at which entries was complete; 0: never.
 	entriesCompleteAt uint64
+
+	// These serve the intent log, and are guarded by mu.
+	committedChange  uint64
+	committedContent fsapi.ContentVersion
+	logged           bool // it has been in the log
 
 	zone atomic.Pointer[dirZone] // cached versioning state of this directory, or of a file's parent; may be nil
 	// versionSeq counts the puts, renames and restores that have made the file a new S3 version (see versionGuard). It
@@ -159,10 +163,16 @@ func (n *node) mergeCommittedLocked(in *meta.Inode, seq kv.Seq, changed bool) {
 		n.quota, n.prevParent = nil, n.in.Parent
 	}
 	newer := n.in.Attr
-	n.in, n.seq, n.committedSize = *in, seq, in.Size
+	n.setCommittedLocked(in)
+	n.seq = seq
 	overlayAttrs(&n.in.Attr, &newer, n.unflushedFields())
 	n.in.Change = newer.Change
 	n.mergeCounterLocked(in.Change, changed)
+}
+
+// setCommittedLocked replaces the cached inode by a stored one. REQUIRES n.mu.
+func (n *node) setCommittedLocked(in *meta.Inode) {
+	n.in, n.committedSize, n.committedChange, n.committedContent = *in, in.Size, in.Change, in.ContentVersion()
 }
 
 // unflushedFields returns the fields that are newer in memory than in the metadata. REQUIRES n.mu.
@@ -348,7 +358,8 @@ func (c *nodeCache) awaitLoad(ctx context.Context, ino fsapi.Ino, l *inodeLoad) 
 }
 
 func (c *nodeCache) addLocked(shard *cacheShard, in *meta.Inode, seq kv.Seq) *node {
-	n := &node{ino: in.Ino, typ: in.Type, firstIno: &c.names.firstIno, in: *in, seq: seq, committedSize: in.Size}
+	n := &node{ino: in.Ino, typ: in.Type, firstIno: &c.names.firstIno, seq: seq}
+	n.setCommittedLocked(in)
 	n.pin()
 	shard.nodes[in.Ino] = n
 	if len(shard.nodes) > c.perShard {

@@ -40,6 +40,8 @@ type Options struct {
 	// Outages, if set, makes calls wait for unavailable storage instead of failing, and closes too (see closewait.go).
 	// Volumes may share one.
 	Outages *Outages
+	// Intents, if set, keeps closed files through a crash during an outage (see intentlog.go).
+	Intents *Intents
 
 	FlushAge       time.Duration // age at which dirty data is written back; DefaultFlushAge
 	Flushers       int           // goroutines that write back; DefaultFlushers

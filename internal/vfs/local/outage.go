@@ -38,13 +38,6 @@ type Outages struct {
 	LogInterval time.Duration
 	// LogInBucket says that the log, which carries small files, may be behind a slow line.
 	LogInBucket bool
-	// JournalRoom, if set, returns how many bytes of closed files the journal can take from drives that do not store them
-	// (see rescue.go). It must be fast.
-	JournalRoom func(ctx context.Context) int64
-	// PauseSweeps, if set, keeps unreferenced chunks from being swept until resume is called. It must not block.
-	PauseSweeps func() (resume func())
-	// PackJournal tries to move the journal's frames to their drives. It is set if JournalRoom is.
-	PackJournal func(ctx context.Context) error
 	// SyncBlocked, if set, returns an error with fsapi.CodeOutage while a sync with these copies cannot complete. The
 	// metadata log and uploads retry by themselves, so that such a sync blocks without failing. It must not block.
 	SyncBlocked func(copies []policy.Copy, ackRemote bool) error
@@ -53,9 +46,8 @@ type Outages struct {
 	// Probe, if set, is called again and again while data or calls wait, to have the drives probed. It must not block.
 	Probe func()
 
-	mu            sync.Mutex
-	calls         map[*waitingCall]error // with the error of the last attempt, or nil; guarded by mu
-	reservedBytes int64                  // of JournalRoom, by diverted batches; guarded by mu
+	mu    sync.Mutex
+	calls map[*waitingCall]error // with the error of the last attempt, or nil; guarded by mu
 }
 
 // callKind says what a waiting call does.

@@ -16,13 +16,11 @@ type page struct {
 	first, end int64
 	head       int32
 	taken      [maxSlab / blockSize / 64]uint64 // a bit for each place: a flush may refer to it after its block has gone
-
-	abandoned bool // a diverted batch may read it at any time, so it is neither overwritten nor recycled
 }
 
 // take gives b its place in the slab, unless it has none or that was used before. p may be nil.
 func (p *page) take(b *dirtyBlock) bool {
-	if p == nil || p.abandoned || b.idx < p.first || b.idx >= p.end {
+	if p == nil || b.idx < p.first || b.idx >= p.end {
 		return false
 	}
 	i := b.idx - p.first
@@ -111,9 +109,6 @@ func (ps *pagePool) put(p *page) {
 		return
 	}
 	ps.charge(-int64(len(p.mem)))
-	if p.abandoned {
-		return
-	}
 	if len(p.mem) == maxSlab {
 		ps.budget.idle.put(p.mem)
 		return

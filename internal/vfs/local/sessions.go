@@ -206,12 +206,7 @@ func (fs *FS) Commit(ctx context.Context, ino fsapi.Ino) error {
 		}
 		return awaitSync(ctx, &fs.volume, &local, func(ctx context.Context) error { return fs.writeback.syncLocal(ctx, n) })
 	}
-	return awaitSync(ctx, &fs.volume, &policy.Policy{}, func(ctx context.Context) error {
-		if err := fs.writeback.packRescued(ctx, func(f rescuedFile) bool { return f.ino == ino }); err != nil {
-			return err
-		}
-		return fs.o.Meta.Sync(ctx)
-	})
+	return syncMetadata(ctx, &fs.volume)
 }
 
 // AwaitDurable blocks until earlier changes to the names and attributes of inos are durable. Call it before replying

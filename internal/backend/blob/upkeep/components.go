@@ -121,7 +121,6 @@ type collector struct {
 	lag        lagGuard
 	queued     []meta.DroppedSegment // see deleteQueued; guarded by mu
 	lastSearch compactionSearch      // owned by sweepAndCollect
-	pauses     atomic.Int32          // callers of PauseSweeps
 
 	dueMu         stepMutex // held by sweepIfDue
 	dues          sweepDues

@@ -8,7 +8,6 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/backend/meta"
-	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -178,24 +177,6 @@ func (gc *collector) runGC(ctx context.Context, t *job.Task) error {
 	return t.Advance(ctx, nil, int64(r.Collect.Deleted), r.Collect.Bytes)
 }
 
-// PauseSweeps makes Sweep wait until resume is called, for a writer that records chunks before their extents. The writer must
-// still handle fsapi.Conflict: a running step goes on, and none waits for more than a minute. It does not block.
-func (gc *collector) PauseSweeps() (resume func()) {
-	gc.pauses.Add(1)
-	return func() { gc.pauses.Add(-1) }
-}
-
-// awaitResume waits as PauseSweeps describes.
-func (gc *collector) awaitResume(ctx context.Context) error {
-	const poll = 50 * time.Millisecond
-	for left := time.Minute; left > 0 && gc.pauses.Load() > 0; left -= poll {
-		if err := clock.Sleep(ctx, gc.o.Clock, poll); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // Sweep deletes the records of unreferenced chunks and returns their number.
 func (gc *collector) Sweep(ctx context.Context) (swept int, err error) {
 	unlock, err := gc.mu.lock(ctx)
@@ -204,9 +185,6 @@ func (gc *collector) Sweep(ctx context.Context) (swept int, err error) {
 	}
 	defer unlock()
 	for more := true; more; {
-		if err := gc.awaitResume(ctx); err != nil {
-			return swept, err
-		}
 		var n int
 		n, more, err = gc.o.Meta.SweepChunks(ctx, sweepStep)
 		swept += n

@@ -317,7 +317,8 @@ func (s *store) takeJournal(ctx context.Context, p kv.Position, checked map[uint
 
 func (r *replayer) engineConfig(o *Options) kv.Config {
 	return kv.Config{
-		Last: r.last, Recovered: r.batches, TailBytes: o.TailBytes, SlowSync: true, MaxConcurrentSyncs: maxInFlight, Clock: o.Clock, Rand: o.Rand,
+		Last: r.last, Recovered: r.batches, TailBytes: o.TailBytes, RetainUnsynced: true,
+		SlowSync: true, MaxConcurrentSyncs: maxInFlight, Clock: o.Clock, Rand: o.Rand,
 	}
 }
 

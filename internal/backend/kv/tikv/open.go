@@ -68,7 +68,7 @@ func (s *store) start(ctx context.Context) (kv.Engine, error) {
 		return nil, err
 	}
 	return kv.NewEngine(s, kv.Config{
-		Last: s.committed, TailBytes: s.opts.TailBytes, SlowSync: true, Clock: s.opts.Clock,
+		Last: s.committed, TailBytes: s.opts.TailBytes, RetainUnsynced: true, SlowSync: true, Clock: s.opts.Clock,
 	})
 }
 

@@ -1,0 +1,197 @@
+package local_test
+
+import (
+	"bytes"
+	"context"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/intent"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
+	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/local"
+)
+
+// intentRig is a closeRig with an intent log.
+type intentRig struct {
+	*closeRig
+	disk       *osfstest.Mem
+	room       int64
+	rolledBack bool
+}
+
+// runIntentTest passes fn a rig whose drive has just worked.
+func runIntentTest(t *testing.T, name string, fn func(*intentRig)) {
+	t.Run(name, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			r := &intentRig{closeRig: newCloseRig(t), room: 1 << 30}
+			r.restartWith(osfstest.NewMem(osfstest.MemOptions{}))
+			r.move(1, 2<<20, 0)
+			fn(r)
+		})
+	})
+}
+
+func (r *intentRig) unplugDrive() {
+	r.onSegment.Store(new(func(int64) error { return fsapi.Codef(fsapi.IO, fsapi.CodeOutage, "unreachable") }))
+}
+
+// imageSoon returns what a power cut in five seconds leaves of the log.
+func (r *intentRig) imageSoon() *osfstest.Mem {
+	time.Sleep(5 * time.Second)
+	return r.disk.CrashClone(rand.New(rand.NewPCG(1, 1)), osfstest.CrashLose)
+}
+
+// restartWith opens the volume anew. While the drive is unplugged, that drops the dirty data of large files.
+func (r *intentRig) restartWith(disk *osfstest.Mem) {
+	_ = r.fs.Close(r.ctx)
+	r.disk = disk
+	dir := &intent.Dir{FS: disk, Path: "/intent", Key: make([]byte, 32)}
+	r.ok(dir.Begin())
+	r.open(func(o *local.Options) {
+		o.Blob, o.FlushAge, o.Outages = segmentHookBlob{o.Blob, r.closeRig}, time.Second, &r.outages
+		o.Intents = &local.Intents{
+			Log: dir.Volume(r.vol.ID), Room: func() int64 { return r.room }, SaveMetadata: func(context.Context) error { return nil },
+			Salvage: local.Salvage{Dir: "unsaved", Always: r.rolledBack},
+		}
+	})
+}
+
+// save writes and closes a file, which may exist.
+func (r *intentRig) save(name string, data []byte, off int64, flags vfs.OpenFlags) {
+	r.Helper()
+	_, f, err := r.fs.Create(r.ctx, fsapi.Root, fsapi.RootIno, name, vfs.NewNode{Mode: 0o644}, rw|flags)
+	r.ok(err)
+	r.write(f, data, off)
+	r.ok(f.Flush(r.ctx, vfs.LockOwner{}))
+	r.ok(f.Close())
+}
+
+func (r *intentRig) wantsFile(path string, want []byte) {
+	r.Helper()
+	f, err := r.fs.Open(r.ctx, fsapi.Root, r.path(path).Ino, vfs.OpenRead)
+	r.ok(err)
+	if got := r.read(f, 0, len(want)+1); !bytes.Equal(got, want) {
+		r.Errorf("%s has %d bytes that differ from the %d written", path, len(got), len(want))
+	}
+	r.ok(f.Close())
+}
+
+// endOutage stores everything, and checks that the log empties.
+func (r *intentRig) endOutage() {
+	r.Helper()
+	r.onSegment.Store(nil)
+	r.ok(r.fs.Syncfs(r.ctx))
+	if left, _ := r.imageSoon().ReadDir("/intent"); len(left) > 0 {
+		r.Errorf("the log still has %v", left)
+	}
+	r.restartWith(r.disk)
+	r.check()
+}
+
+func TestClosedFilesSurviveCrashInOutage(t *testing.T) {
+	old, data := noise(1, 2<<20), noise(9, 1<<20+7)
+	for name, tc := range map[string]struct {
+		file  string
+		off   int64
+		flags vfs.OpenFlags
+		want  []byte
+	}{
+		"new":       {"new", 0, 0, data},
+		"sparse":    {"new", 5000, 0, slices.Concat(make([]byte, 5000), data)},
+		"truncated": {"1", 9, vfs.OpenTrunc, slices.Concat(make([]byte, 9), data)},
+		"patched":   {"1", 9, 0, slices.Concat(old[:9], data, old[9+len(data):])},
+		"appended":  {"1", 2 << 20, 0, slices.Concat(old, data)},
+	} {
+		runIntentTest(t, name, func(r *intentRig) {
+			r.unplugDrive()
+			r.save(tc.file, data, tc.off, tc.flags)
+			mtime := time.Unix(1e9, 5)
+			_, err := r.fs.Setattr(r.ctx, fsapi.Root, r.path(tc.file).Ino, vfs.SetAttr{Mtime: &mtime})
+			r.ok(err)
+			disk := r.imageSoon()
+			r.mv(tc.file, "renamed")
+			r.restartWith(disk)
+			r.restartWith(r.imageSoon()) // the outage goes on
+			r.wantsFile("renamed", tc.want)
+
+			ctx, cancel := context.WithTimeout(r.ctx, time.Minute)
+			defer cancel()
+			if r.fs.Commit(ctx, r.path("renamed").Ino) == nil {
+				r.Error("a sync has succeeded without the drive")
+			}
+			r.endOutage()
+			r.wantsFile("renamed", tc.want)
+			if got := r.path("renamed").Mtime; !got.Equal(mtime) || r.exists("lost+found") {
+				r.Errorf("the mtime is %v; lost+found exists: %v", got, r.exists("lost+found"))
+			}
+		})
+	}
+	runIntentTest(t, "hung drive", func(r *intentRig) {
+		killed := make(chan struct{})
+		r.onSegment.Store(new(func(int64) error { <-killed; return fsapi.IO }))
+		r.save("large", noise(3, 9<<20), 0, 0)
+		r.save("small", data, 0, 0)
+		disk := r.imageSoon()
+		close(killed)
+		r.restartWith(disk)
+		r.endOutage()
+		r.wantsFile("large", noise(3, 9<<20))
+		r.wantsFile("small", data)
+	})
+}
+
+// The crash comes before the log has caught up with the metadata.
+func TestOutdatedIntentLog(t *testing.T) {
+	old, data := noise(1, 2<<20), noise(9, 1<<20)
+	logged := func(r *intentRig, flags vfs.OpenFlags) *osfstest.Mem {
+		r.unplugDrive()
+		r.save("1", data, 0, flags)
+		return r.imageSoon()
+	}
+	runIntentTest(t, "stored", func(r *intentRig) {
+		disk := logged(r, vfs.OpenTrunc)
+		r.endOutage()
+		before := r.image("/")
+		r.restartWith(disk)
+		r.same("after the replay", r.image("/"), before)
+	})
+	runIntentTest(t, "overwritten", func(r *intentRig) {
+		disk := logged(r, 0)
+		r.onSegment.Store(nil)
+		r.save("1", old, 0, 0)
+		r.restartWith(disk)
+		r.endOutage()
+		r.wantsFile("1", old)
+		r.wantsFile("lost+found/unsaved/1.partial", slices.Concat(data, make([]byte, 1<<20)))
+	})
+	runIntentTest(t, "rolled back", func(r *intentRig) {
+		r.rolledBack = true
+		r.restartWith(logged(r, vfs.OpenTrunc))
+		r.endOutage()
+		r.wantsFile("1", old)
+		r.wantsFile("lost+found/unsaved/1", data)
+	})
+	runIntentTest(t, "deleted in time", func(r *intentRig) {
+		logged(r, 0)
+		r.rm("1")
+		r.restartWith(r.imageSoon())
+		if r.exists("1") || r.exists("lost+found") {
+			r.Error("a deleted file has come back")
+		}
+	})
+}
+
+func TestCloseWaitsWithoutRoomForIntents(t *testing.T) {
+	runIntentTest(t, "room for two", func(r *intentRig) {
+		r.room = 5 << 20
+		r.unplugDrive()
+		if closed := r.move(5, 2<<20, 0); len(closed) != 2 {
+			r.Errorf("%d files were closed", len(closed))
+		}
+	})
+}

@@ -1,0 +1,226 @@
+package local
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/strakefs/strake/internal/backend/intent"
+	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// An outage finds the files of a closeWindow in memory, where a crash would lose them (D33). Once they are overdue, their dirty
+// data is copied to the intent log. That reads no metadata and needs no drive. The files stay dirty, so write-back and fsync go
+// on as if there were no log. intentreplay.go makes them dirty again after a crash.
+
+// Intents connects a volume to the store's intent log. The functions are called concurrently.
+type Intents struct {
+	Log *intent.Volume
+	// Room returns how many bytes of closed files the log's disk can take. It must be fast.
+	Room func() int64
+	// SaveMetadata returns when the committed transactions survive a crash of this machine, even if their bucket is unreachable.
+	SaveMetadata func(context.Context) error
+	// Salvage says what to do with logged writes that cannot be replayed in place.
+	Salvage Salvage
+}
+
+// intentLog keeps a volume's log equal to the dirty data of the files that it tracks. Safe for concurrent use.
+type intentLog struct {
+	*volume
+	nodes *nodeCache
+
+	mu       sync.Mutex           // held during I/O
+	files    map[*node]loggedFile // guarded by mu
+	outdated bool                 // the log on the disk differs from files; guarded by mu
+	watched  bool                 // watch is running; guarded by mu
+}
+
+// loggedFile is tracked until its closedFile is stored.
+type loggedFile struct {
+	closedFile
+	seq kv.Seq // node.seq when it was last logged
+}
+
+// track adds files to the next update.
+func (l *intentLog) track(files []closedFile) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, c := range files {
+		if c.isStored() || l.files[c.n].change >= c.change {
+			continue
+		}
+		c.n.mu.Lock()
+		c.n.logged = true
+		c.n.mu.Unlock()
+		l.files[c.n], l.outdated = loggedFile{closedFile: c}, true
+	}
+	if l.outdated && !l.watched && !l.closed.Load() {
+		l.watched = true
+		l.tasks.Go(l.watch)
+	}
+}
+
+// watch updates the log until it is empty, or the volume closes.
+func (l *intentLog) watch() {
+	for failing := false; ; {
+		err := l.update(l.ctx)
+		if err != nil && !failing {
+			l.o.Log.Error("the intent log cannot be written: closed files are only in memory until their drives store them", "err", err)
+		}
+		if failing = err != nil; !l.keepWatching() {
+			return
+		}
+		select {
+		case <-l.o.Clock.After(closeSlack / 2):
+		case <-l.stop:
+			return
+		}
+	}
+}
+
+func (l *intentLog) keepWatching() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.watched = l.outdated || len(l.files) > 0
+	return l.watched
+}
+
+// update rewrites the log if a file has been added, stored or deleted, or has changed in the metadata.
+func (l *intentLog) update(ctx context.Context) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for n, f := range l.files {
+		n.mu.RLock()
+		seq := n.seq
+		n.mu.RUnlock()
+		switch {
+		case f.isStored():
+			delete(l.files, n)
+			l.outdated = true
+		case seq != f.seq: // a replay must recognize the stored inode
+			l.files[n], l.outdated = loggedFile{f.closedFile, seq}, true
+		}
+	}
+	if !l.outdated {
+		return nil
+	}
+	err := l.rewriteLocked(ctx)
+	l.outdated = err != nil
+	return err
+}
+
+// rewriteLocked replaces the log. What has left memory is in the metadata, which therefore is saved first. REQUIRES l.mu.
+func (l *intentLog) rewriteLocked(ctx context.Context) error {
+	o := l.o.Intents
+	if len(l.files) == 0 {
+		if err := o.SaveMetadata(ctx); err != nil {
+			return err
+		}
+		return o.Log.Clear()
+	}
+	return o.Log.Replace(func(add func(*intent.File) error) error {
+		for n := range l.files {
+			if err := n.logDirty(l.cachedPath(n), add); err != nil {
+				return err
+			}
+		}
+		return o.SaveMetadata(ctx)
+	})
+}
+
+// cachedPath returns intent.File.Path from the inode cache alone.
+func (l *intentLog) cachedPath(n *node) (names [][]byte) {
+	const maxDepth = 100 // concurrent renames can make a cycle appear
+	for ino := n.ino; ino != fsapi.RootIno && len(names) < maxDepth; {
+		at := l.nodes.pinCached(ino)
+		if at == nil {
+			names = append(names, fmt.Append(nil, "#", uint64(ino)))
+			break
+		}
+		at.mu.RLock()
+		names, ino = append(names, []byte(at.in.Name)), at.in.Parent
+		at.mu.RUnlock()
+		at.unpin()
+	}
+	slices.Reverse(names)
+	return names
+}
+
+// logDirty passes the uncommitted state of n to add, if there is any. It holds n.mu meanwhile, which saves a copy of the data.
+func (n *node) logDirty(path [][]byte, add func(*intent.File) error) error {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+	in := &n.in
+	if n.gone || in.Flags&meta.Orphan != 0 || !n.hasUncommittedDataLocked() {
+		return nil
+	}
+	f := intent.File{
+		Ino: n.ino, Btime: in.Btime.UnixNano(), Mode: in.Mode, Uid: in.Uid, Gid: in.Gid,
+		Base:  intent.Version{Change: n.committedChange, Content: n.committedContent, Size: n.committedSize},
+		Dirty: intent.Version{Change: in.Change, Content: in.ContentVersion(), Size: in.Size},
+		Atime: intent.TimeOf(in.Atime), Mtime: intent.TimeOf(in.Mtime), TruncateAt: n.truncatedAt(),
+	}
+	if in.Flags&meta.Trashed == 0 {
+		f.Path = path
+	}
+	if n.data != nil {
+		f.Writes = n.data.writes()
+	}
+	if len(n.staged) > 0 { // their client sends them again, and until then the file must not end in zeros
+		f.Dirty.Size = min(in.Size, n.staged[0].sizeBefore)
+		for _, w := range f.Writes {
+			f.Dirty.Size = max(f.Dirty.Size, w.Off+w.Len)
+		}
+	}
+	if u := n.replayable; u != nil && u.applied.AppendSeq != 0 && u.applied.AppendOff < f.Dirty.Size {
+		f.Append = intent.Append{Session: u.session, Seq: u.applied.AppendSeq, Off: u.applied.AppendOff}
+	}
+	return add(&f)
+}
+
+// writes returns all buffered bytes in ascending order. They are valid while node.mu is held.
+func (d *dirtyData) writes() (list []intent.Write) {
+	for _, idx := range slices.Sorted(maps.Keys(d.blocks)) {
+		b := d.blocks[idx]
+		for _, s := range b.spans {
+			list = append(list, intent.Write{Off: idx<<blockShift + int64(s.lo), Len: int64(s.hi - s.lo), Data: b.bytes(s.lo, s.hi)})
+		}
+	}
+	return list
+}
+
+// logOverdueFiles has a window's files logged whenever the oldest is overdue, until done is closed.
+func (l *intentLog) logOverdueFiles(w *closeWindow, done <-chan struct{}) {
+	for {
+		select {
+		case <-l.o.Clock.After(closeSlack / 2):
+			l.track(w.overdue())
+		case <-done:
+			return
+		}
+	}
+}
+
+// LogDirtyFiles copies dirty data to the intent log, for a process that may have to end without its drives. It leaves out the
+// files that only a session has changed, since that sends them again. It returns fsapi.NotSupported without Options.Intents.
+// Safe for concurrent use.
+func (fs *FS) LogDirtyFiles(ctx context.Context) error {
+	if fs.o.Intents == nil {
+		return fsapi.Errorf(fsapi.NotSupported, "volume %d has no intent log", fs.vol)
+	}
+	var files []closedFile
+	for _, n := range fs.names.nodes.pinReferenced() {
+		n.mu.RLock()
+		if sessionHasIt := n.replayable != nil || len(n.staged) > 0; !sessionHasIt || n.closedBytes > 0 {
+			files = append(files, closedFile{n: n, change: n.in.Change})
+		}
+		n.mu.RUnlock()
+		n.unpin()
+	}
+	fs.writeback.intents.track(files)
+	return fs.writeback.intents.update(ctx)
+}
