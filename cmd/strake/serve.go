@@ -19,7 +19,7 @@ import (
 type configFlags struct {
 	Config       string `help:"Configuration file (TOML)." type:"path" placeholder:"FILE"`
 	PasswordFile string `help:"File that holds the password (default: the generated one in the data directory)." type:"path" placeholder:"FILE" env:"STRAKE_PASSWORD_FILE"`
-	Bucket       string `help:"Keep everything in this bucket ('s3://BUCKET/PREFIX'); --data is then only a cache." placeholder:"URL"`
+	Bucket       string `help:"Keep everything in this bucket ('s3://BUCKET/PREFIX'); --data then has a cache, and unsent changes." placeholder:"URL"`
 	TiKV         string `name:"tikv" help:"Experimental: keep the metadata in this TiKV cluster ('tikv://PD:2379/NAME', see docs/cluster/groups.md)." placeholder:"URL"`
 	Lease        bool   `name:"single-writer-lease" help:"Use a lease if the bucket does not support conditional writes. This is weaker: see docs/guides/buckets.md."`
 }

@@ -21,7 +21,7 @@ func (s *server) announce(out io.Writer, secret string) error {
 	} else if s.cfg.Engine.TiKV() {
 		p.Line("tikv    %s holds the metadata and the keyring (experimental)", s.cfg.Engine.URL)
 	} else if s.store.IsShared() {
-		p.Line("bucket  %s holds everything; the data directory is a cache", s.cfg.Engine.URL)
+		p.Line("bucket  %s holds everything; the data directory has a cache, and unsent changes", s.cfg.Engine.URL)
 	}
 	if _, err := os.Stat(s.store.Dir.Password()); err == nil && s.store.Dir.Protected() {
 		p.Line("password in memory only: after each boot, 'strake key unlock' asks for it")

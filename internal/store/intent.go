@@ -19,10 +19,11 @@ type SalvagedFiles map[fsapi.VolumeID]map[fsapi.Ino]local.SalvagedFile
 
 // intentState is what a Store keeps for its intent log. It does not change after OpenVolumes.
 type intentState struct {
-	batches *intent.Batches // nil unless this process writes shared metadata
-	disk    *datadir.Gauge  // nil if the volumes have no log
-	salvage local.Salvage   // without Copies
-	copies  SalvagedFiles
+	batches  *intent.Batches // nil unless this process writes shared metadata
+	disk     *datadir.Gauge  // nil if the volumes have no log
+	salvage  local.Salvage   // without Copies
+	timeline uint64          // local.Intents.Timeline
+	copies   SalvagedFiles
 }
 
 // redoBatches gives a shared engine the batches that an earlier process could not upload.
@@ -83,10 +84,13 @@ func (n *Store) saveMetadata(ctx context.Context) error {
 
 // openVolumesWithIntents opens the volumes. Those of a server that writes replay their intent logs.
 func (n *Store) openVolumesWithIntents(ctx context.Context, mode datadir.Mode) error {
+	dir := n.IntentLog()
 	if mode.IsTool() || n.Follower != nil || n.Drives.Guard.ReadOnly() {
+		if dir.HasFiles() {
+			n.Log.Warn("the store lacks the writes in the intent log until a server writes with this data directory", "dir", dir.Path)
+		}
 		return n.Volumes.Open(ctx, mode)
 	}
-	dir := n.IntentLog()
 	if err := dir.Begin(); err != nil {
 		return err
 	}
@@ -98,7 +102,10 @@ func (n *Store) openVolumesWithIntents(ctx context.Context, mode datadir.Mode) e
 	if err := n.Volumes.Open(ctx, mode); err != nil {
 		return err
 	}
-	for _, branch := range salvaged { // only now do the copies have their last writes
+	if replayed, err := dir.VolumesReplayed(); !replayed { // the next start needs both halves of a file again
+		return err
+	}
+	for _, branch := range salvaged {
 		if err := branch.Remove(); err != nil {
 			return err
 		}
@@ -108,22 +115,22 @@ func (n *Store) openVolumesWithIntents(ctx context.Context, mode datadir.Mode) e
 
 // prepareSalvage recreates the files of logged batches that the metadata could not take. It returns the branches that are done.
 func (n *Store) prepareSalvage(ctx context.Context, dir *intent.Dir) (done []*intent.Branch, err error) {
-	if found, err := dir.Unreplayed(); err != nil || len(found) == 0 {
-		return nil, err
-	}
 	t, err := n.Meta.Timeline(ctx)
 	if err != nil {
 		return nil, err
 	}
-	n.intents.copies = SalvagedFiles{}
+	n.intents.timeline, n.intents.copies = t.Version, SalvagedFiles{}
 	n.intents.salvage = local.Salvage{
-		Dir:    "unsaved-" + datadir.Timestamp(n.Clock.Now()),
-		Always: t.Rewind != nil && t.Rewind.Rollback && len(t.Starts) == 0,
+		Dir: "unsaved-" + datadir.Timestamp(n.Clock.Now()),
+		RolledBack: func(since uint64) bool {
+			return t.Rewind != nil && t.Rewind.Rollback && (len(t.Starts) == 0 || since != t.Version)
+		},
 	}
 	branches, err := dir.Diverged()
 	for _, branch := range branches {
 		if err := n.o.SalvageBatches(ctx, n, branch.Read, n.intents.salvage.Dir, n.intents.copies); err != nil {
 			n.Log.Error("not all files in the intent log could be restored: the next start tries again", "err", err)
+			n.intents.salvage.Unfinished = err
 			continue
 		}
 		done = append(done, branch)
@@ -145,7 +152,14 @@ func (n *Store) intentsOf(id fsapi.VolumeID) *local.Intents {
 		}
 		return max(c.Avail-c.Floor(), 0) / 4 // a log exists twice while it is replaced, and other policies need room too
 	}
-	return &local.Intents{Log: n.IntentLog().Volume(id), Room: room, SaveMetadata: n.saveMetadata, Salvage: salvage}
+	return &local.Intents{Log: n.IntentLog().Volume(id), Room: room, SaveMetadata: n.saveMetadata, Timeline: n.intents.timeline, Salvage: salvage}
+}
+
+// Frozen reports whether a volume that is not open yet will refuse changes, and whether that is because it is a site replica.
+func (n *Store) Frozen(ctx context.Context, id fsapi.VolumeID) (frozen, replica bool, err error) {
+	o := local.Options{Volume: id}
+	err = n.o.OnOpen(ctx, &o)
+	return o.Frozen, o.ServedSnapshot != 0, err
 }
 
 // reclaimVolume implements volumes.Options.OnReclaim.

@@ -248,6 +248,9 @@ func (n *Store) bucketEngine(ctx context.Context) (kv.Engine, error) {
 		return nil, errors.Join(err, e.Close())
 	}
 	if err = e.Sync(ctx); err == nil { // fails if a full bucket has deferred the engine's own takeover
+		err = n.intents.batches.Trim()
+	}
+	if err == nil {
 		err = n.TakeOver(ctx)
 	}
 	if n.takeOverDue = fsapi.FailureOf(err) == fsapi.FailureFull; err != nil && !n.takeOverDue {

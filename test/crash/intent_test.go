@@ -114,7 +114,9 @@ func (s *bucketServer) readTree(dir fsapi.Ino, prefix string, found map[string][
 			s.readTree(e.Ino, prefix+name+"/", found)
 		default:
 			data := make([]byte, e.Attr.Size)
-			f, n, err := vfs.OpenAndRead(ctx, s.Local, fsapi.Root, e.Ino, data, 0)
+			f, err := s.Local.Open(ctx, fsapi.Root, e.Ino, vfs.OpenRead)
+			s.ok(err)
+			n, err := f.ReadAt(ctx, data, 0)
 			s.ok(err)
 			s.ok(f.Close())
 			found[prefix+e.Name] = data[:n]

@@ -6,13 +6,14 @@
 package intent
 
 import (
-	"crypto/rand"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -40,6 +41,18 @@ func (d *Dir) Unreplayed() ([]string, error) {
 		names[i] = d.path(names[i])
 	}
 	return names, err
+}
+
+// HasFiles reports whether the log is known to hold anything.
+func (d *Dir) HasFiles() bool {
+	names, _ := d.list("")
+	return len(names) > 0
+}
+
+// VolumesReplayed reports whether no log of a volume awaits its replay.
+func (d *Dir) VolumesReplayed() (bool, error) {
+	names, err := d.list(foundPrefix + volumePrefix)
+	return err == nil && len(names) == 0, err
 }
 
 func (d *Dir) path(name string) string { return filepath.Join(d.Path, name) }
@@ -106,12 +119,22 @@ func (d *Dir) read(name string, decode func(io.Reader) error) error {
 	return fsapi.Wrap(fsapi.KindOf(err), err, d.path(name))
 }
 
-// setAside gives files the foundPrefix, so that no new one replaces them. Their new names end in the same random tag.
+// setAside gives files the foundPrefix, so that no new one replaces them. Their new names end in the same tag, which
+// sorts after those of earlier calls.
 func (d *Dir) setAside(names []string) error {
 	if len(names) == 0 {
 		return nil
 	}
-	tag := rand.Text()[:8]
+	earlier, err := d.list(foundPrefix)
+	if err != nil {
+		return err
+	}
+	last := 0
+	for _, name := range earlier {
+		number, _ := strconv.Atoi(strings.TrimPrefix(filepath.Ext(name), ".")) // 0 for a name that is not ours
+		last = max(last, number)
+	}
+	tag := fmt.Sprintf("%06d", last+1)
 	for _, name := range names {
 		if err := osfs.Rename(d.FS, d.path(name), d.path(foundPrefix+name+"."+tag)); err != nil {
 			return fsapi.Wrap(fsapi.IO, err, "rename "+d.path(name))

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -21,6 +22,8 @@ type File struct {
 	Mode uint32   `json:"mode"`
 	Uid  uint32   `json:"uid"`
 	Gid  uint32   `json:"gid"`
+	// Timeline tells a later start whether the store has been rolled back meanwhile.
+	Timeline uint64 `json:"timeline,omitempty"`
 
 	Base  Version `json:"base"`  // in the metadata
 	Dirty Version `json:"dirty"` // in memory
@@ -97,8 +100,8 @@ func (v *Volume) Replace(fill func(add func(*File) error) error) error {
 // Clear durably deletes what Replace has written.
 func (v *Volume) Clear() error { return v.dir.remove(v.name) }
 
-// Replay calls apply for each file in the logs that Dir.Begin has set aside, and then keep. If all that succeeds, it deletes
-// those logs. A file that fails does not stop the others.
+// Replay calls apply for each file in the logs that Dir.Begin has set aside, the newest log first, and then keep. If all
+// that succeeds, it deletes those logs. A file that fails does not stop the others.
 func (v *Volume) Replay(apply func(*File) error, keep func() error) error {
 	names, err := v.found()
 	if err != nil || len(names) == 0 {
@@ -106,7 +109,7 @@ func (v *Volume) Replay(apply func(*File) error, keep func() error) error {
 	}
 	var replayed []string
 	var failures []error
-	for _, name := range names {
+	for _, name := range slices.Backward(names) {
 		if err := v.dir.read(name, func(r io.Reader) error { return decodeFiles(r, apply) }); err != nil {
 			failures = append(failures, err)
 			continue

@@ -95,6 +95,15 @@ func (f *RemainingFile) Extents(ctx context.Context, remains kv.Reader, fn func(
 	})
 }
 
+// SegmentOf returns the segment in which remains have last seen the chunk of a data extent.
+func (f *RemainingFile) SegmentOf(remains kv.Reader, e *fsapi.Extent) (fsapi.SegmentID, error) {
+	c, ok, err := getChunk(remains, chunkKey(nil, tabChunk, f.Volume, &e.Chunk))
+	if !ok {
+		return e.Loc.Segment, err
+	}
+	return c.Loc.Segment, err
+}
+
 // Xattrs calls fn for the file's extended attributes in remains. value is valid only during the call.
 func (f *RemainingFile) Xattrs(remains kv.Reader, fn func(name string, value []byte) error) error {
 	return scanPrefix(remains, inoKey(nil, tabXattr, f.Volume, f.Ino), func(k, v []byte) (bool, error) {

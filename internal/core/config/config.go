@@ -86,7 +86,7 @@ type Data struct {
 
 // Engine is [engine].
 type Engine struct {
-	Kind  string        `toml:"kind" doc:"pebble: metadata in data.dir. bucket: everything in the bucket at url, and data.dir is a cache. tikv (experimental): metadata in the TiKV cluster at url."`
+	Kind  string        `toml:"kind" doc:"pebble: metadata in data.dir. bucket: everything in the bucket at url, and data.dir has a cache and unsent changes. tikv (experimental): metadata in the TiKV cluster at url."`
 	URL   string        `toml:"url" doc:"With kind bucket: its URL, such as 's3://BUCKET/PREFIX'. With kind tikv: the addresses of PD and a name for this store, as in 'tikv://PD1:2379,PD2:2379/NAME'. The flags --bucket and --tikv set both."`
 	Cache Size          `toml:"cache" doc:"With kind bucket: size of the encrypted metadata cache on this machine's disk."`
 	Term  time.Duration `toml:"lease_term" doc:"With single_writer_lease: duration of the lease. Another machine must wait this long to take over from an unresponsive one. The server renews the lease four times in this period."`

@@ -142,7 +142,7 @@ func (l Layout) Exists(fs osfs.FS) (bool, error) {
 // Until Close it keeps disk space in reserve, so that the store can start and delete on a full disk. It
 // completes an interrupted CommitMeta.
 func (l Layout) Take(fs osfs.FS) (io.Closer, error) {
-	if err := fs.MkdirAll(l.Path, 0o700); err != nil {
+	if err := l.create(fs); err != nil {
 		return nil, fsapi.Wrap(fsapi.IO, err, "make data directory "+l.Path)
 	}
 	lock, err := fs.Lock(l.lock())
@@ -160,6 +160,14 @@ func (l Layout) Take(fs osfs.FS) (io.Closer, error) {
 		return nil, errors.Join(err, lock.Close())
 	}
 	return keepReserve(fs, l, lock), nil
+}
+
+// create makes the directory, if necessary, so that it survives a power cut.
+func (l Layout) create(fs osfs.FS) error {
+	if osfs.Exists(fs, l.Path) { // its parent need not be readable
+		return fs.MkdirAll(l.Path, 0o700) // fails unless it is a directory
+	}
+	return osfs.MkdirSynced(fs, filepath.Clean(l.Path), 0o700)
 }
 
 // Timestamp formats a time for the name of a file that is set aside, as in keyring.before-TIME.

@@ -102,6 +102,9 @@ func (wb *writeback) chooseCloseStep(w *closeWindow, c closedFile, pol *effectiv
 	if c.n.awaitsRetry() { // the next attempt may be half a minute away
 		return closeAfterSync
 	}
+	if wb.o.Intents != nil && !c.n.allowLogging() {
+		return closeAfterSync
+	}
 	journalBytes := int64(maxJournaledBytes)
 	if wb.o.IsLocal != nil && wb.o.IsLocal(pol.Copies) {
 		journalBytes = minSegmentBytes - 1

@@ -292,7 +292,7 @@ func (f *inodeFlush) sealLocked() {
 	n := f.n
 	f.attrMask, f.attr, f.door, f.lastAppend = n.dirtyAttrs, n.in.Attr, n.lastWriteDoor, n.lastAppendInLocked(f.pieces)
 	n.dirtyAttrs = 0
-	if n.logged {
+	if n.mayBeLogged {
 		f.minChange = f.coveredChange
 	}
 	if f.truncateAt != noTruncate {

@@ -56,7 +56,7 @@ func (r *intentRig) restartWith(disk *osfstest.Mem) {
 		o.Blob, o.FlushAge, o.Outages = segmentHookBlob{o.Blob, r.closeRig}, time.Second, &r.outages
 		o.Intents = &local.Intents{
 			Log: dir.Volume(r.vol.ID), Room: func() int64 { return r.room }, SaveMetadata: func(context.Context) error { return nil },
-			Salvage: local.Salvage{Dir: "unsaved", Always: r.rolledBack},
+			Salvage: local.Salvage{Dir: "unsaved", RolledBack: func(uint64) bool { return r.rolledBack }},
 		}
 	})
 }
@@ -110,6 +110,7 @@ func TestClosedFilesSurviveCrashInOutage(t *testing.T) {
 		runIntentTest(t, name, func(r *intentRig) {
 			r.unplugDrive()
 			r.save(tc.file, data, tc.off, tc.flags)
+			r.imageSoon()
 			mtime := time.Unix(1e9, 5)
 			_, err := r.fs.Setattr(r.ctx, fsapi.Root, r.path(tc.file).Ino, vfs.SetAttr{Mtime: &mtime})
 			r.ok(err)

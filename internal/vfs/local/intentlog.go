@@ -1,11 +1,13 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/intent"
 	"github.com/strakefs/strake/internal/backend/kv"
@@ -24,6 +26,8 @@ type Intents struct {
 	Room func() int64
 	// SaveMetadata returns when the committed transactions survive a crash of this machine, even if their bucket is unreachable.
 	SaveMetadata func(context.Context) error
+	// Timeline is meta.Timeline.Version at this start.
+	Timeline uint64
 	// Salvage says what to do with logged writes that cannot be replayed in place.
 	Salvage Salvage
 }
@@ -36,13 +40,23 @@ type intentLog struct {
 	mu       sync.Mutex           // held during I/O
 	files    map[*node]loggedFile // guarded by mu
 	outdated bool                 // the log on the disk differs from files; guarded by mu
+	exists   bool                 // there may be a log on the disk; guarded by mu
 	watched  bool                 // watch is running; guarded by mu
 }
 
 // loggedFile is tracked until its closedFile is stored.
 type loggedFile struct {
 	closedFile
-	seq kv.Seq // node.seq when it was last logged
+	seq    kv.Seq // node.seq when it was last logged
+	logged uint64 // its change counter then
+}
+
+// allowLogging keeps n fit for the log until it is stored. It returns false if some of its bytes are on another machine.
+func (n *node) allowLogging() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.mayBeLogged = true
+	return len(n.staged) == 0
 }
 
 // track adds files to the next update.
@@ -50,12 +64,9 @@ func (l *intentLog) track(files []closedFile) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, c := range files {
-		if c.isStored() || l.files[c.n].change >= c.change {
+		if c.isStored() || l.files[c.n].change >= c.change || !c.n.allowLogging() {
 			continue
 		}
-		c.n.mu.Lock()
-		c.n.logged = true
-		c.n.mu.Unlock()
 		l.files[c.n], l.outdated = loggedFile{closedFile: c}, true
 	}
 	if l.outdated && !l.watched && !l.closed.Load() {
@@ -95,14 +106,15 @@ func (l *intentLog) update(ctx context.Context) error {
 	defer l.mu.Unlock()
 	for n, f := range l.files {
 		n.mu.RLock()
-		seq := n.seq
+		seq, change, idle := n.seq, n.in.Change, n.writers == 0
 		n.mu.RUnlock()
 		switch {
 		case f.isStored():
 			delete(l.files, n)
 			l.outdated = true
-		case seq != f.seq: // a replay must recognize the stored inode
-			l.files[n], l.outdated = loggedFile{f.closedFile, seq}, true
+		case seq != f.seq, // a replay must recognize the stored inode
+			change != f.logged && idle: // such as the times that rsync sets after the close
+			l.files[n], l.outdated = loggedFile{f.closedFile, seq, change}, true
 		}
 	}
 	if !l.outdated {
@@ -113,23 +125,38 @@ func (l *intentLog) update(ctx context.Context) error {
 	return err
 }
 
-// rewriteLocked replaces the log. What has left memory is in the metadata, which therefore is saved first. REQUIRES l.mu.
+// saveMetadataTimeout bounds the wait for metadata whose disk hangs, or whose voters are gone.
+const saveMetadataTimeout = 10 * time.Second
+
+// rewriteLocked replaces the log. What has left memory is in the metadata, so the old log stays until that is saved. REQUIRES l.mu.
 func (l *intentLog) rewriteLocked(ctx context.Context) error {
 	o := l.o.Intents
+	saveMetadata := func() error {
+		ctx, cancel := context.WithTimeout(ctx, saveMetadataTimeout)
+		defer cancel()
+		return o.SaveMetadata(ctx)
+	}
 	if len(l.files) == 0 {
-		if err := o.SaveMetadata(ctx); err != nil {
+		if err := saveMetadata(); err != nil {
 			return err
 		}
+		l.exists = false
 		return o.Log.Clear()
 	}
-	return o.Log.Replace(func(add func(*intent.File) error) error {
+	var saveErr error
+	err := o.Log.Replace(func(add func(*intent.File) error) error {
 		for n := range l.files {
-			if err := n.logDirty(l.cachedPath(n), add); err != nil {
+			if err := l.logDirty(n, add); err != nil {
 				return err
 			}
 		}
-		return o.SaveMetadata(ctx)
+		if saveErr = saveMetadata(); saveErr != nil && l.exists {
+			return saveErr
+		}
+		l.exists = true // even without their metadata, the files can go to lost+found
+		return nil
 	})
+	return cmp.Or(err, saveErr)
 }
 
 // cachedPath returns intent.File.Path from the inode cache alone.
@@ -151,15 +178,17 @@ func (l *intentLog) cachedPath(n *node) (names [][]byte) {
 }
 
 // logDirty passes the uncommitted state of n to add, if there is any. It holds n.mu meanwhile, which saves a copy of the data.
-func (n *node) logDirty(path [][]byte, add func(*intent.File) error) error {
+func (l *intentLog) logDirty(n *node, add func(*intent.File) error) error {
+	path := l.cachedPath(n)
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	in := &n.in
-	if n.gone || in.Flags&meta.Orphan != 0 || !n.hasUncommittedDataLocked() {
+	stored := !n.hasUncommittedDataLocked() || len(n.staged) > 0 // staging has begun only on a clean file
+	if stored || n.gone || in.Flags&meta.Orphan != 0 {
 		return nil
 	}
 	f := intent.File{
-		Ino: n.ino, Btime: in.Btime.UnixNano(), Mode: in.Mode, Uid: in.Uid, Gid: in.Gid,
+		Ino: n.ino, Btime: in.Btime.UnixNano(), Mode: in.Mode, Uid: in.Uid, Gid: in.Gid, Timeline: l.o.Intents.Timeline,
 		Base:  intent.Version{Change: n.committedChange, Content: n.committedContent, Size: n.committedSize},
 		Dirty: intent.Version{Change: in.Change, Content: in.ContentVersion(), Size: in.Size},
 		Atime: intent.TimeOf(in.Atime), Mtime: intent.TimeOf(in.Mtime), TruncateAt: n.truncatedAt(),
@@ -169,12 +198,6 @@ func (n *node) logDirty(path [][]byte, add func(*intent.File) error) error {
 	}
 	if n.data != nil {
 		f.Writes = n.data.writes()
-	}
-	if len(n.staged) > 0 { // their client sends them again, and until then the file must not end in zeros
-		f.Dirty.Size = min(in.Size, n.staged[0].sizeBefore)
-		for _, w := range f.Writes {
-			f.Dirty.Size = max(f.Dirty.Size, w.Off+w.Len)
-		}
 	}
 	if u := n.replayable; u != nil && u.applied.AppendSeq != 0 && u.applied.AppendOff < f.Dirty.Size {
 		f.Append = intent.Append{Session: u.session, Seq: u.applied.AppendSeq, Off: u.applied.AppendOff}
@@ -212,15 +235,28 @@ func (fs *FS) LogDirtyFiles(ctx context.Context) error {
 	if fs.o.Intents == nil {
 		return fsapi.Errorf(fsapi.NotSupported, "volume %d has no intent log", fs.vol)
 	}
-	var files []closedFile
+	var closed, open []closedFile
+	var bytes int64
 	for _, n := range fs.names.nodes.pinReferenced() {
 		n.mu.RLock()
-		if sessionHasIt := n.replayable != nil || len(n.staged) > 0; !sessionHasIt || n.closedBytes > 0 {
-			files = append(files, closedFile{n: n, change: n.in.Change})
+		switch c := (closedFile{n: n, change: n.in.Change}); {
+		case len(n.staged) > 0, !n.hasUncommittedDataLocked():
+		case n.mayBeLogged:
+			closed, bytes = append(closed, c), bytes+n.dirtyBytesLocked()
+		case n.replayable == nil:
+			open, bytes = append(open, c), bytes+n.dirtyBytesLocked()
 		}
 		n.mu.RUnlock()
 		n.unpin()
 	}
-	fs.writeback.intents.track(files)
-	return fs.writeback.intents.update(ctx)
+	l := &fs.writeback.intents
+	fits := len(open) == 0 || bytes < fs.o.Intents.Room() // the others must not crowd out the closed files
+	if fits {
+		closed = append(closed, open...)
+	}
+	l.track(closed)
+	if err := l.update(ctx); err != nil || fits {
+		return err
+	}
+	return fsapi.Errorf(fsapi.NoSpace, "the data directory has no room for %d files that were not closed", len(open))
 }

@@ -15,8 +15,11 @@ import (
 type Salvage struct {
 	// Dir is the directory in lost+found.
 	Dir string
-	// Always keeps all writes out of their files, because the owner has just rolled the store back.
-	Always bool
+	// RolledBack, if set, reports whether the owner has rolled the store back since a start with that Intents.Timeline. Its writes
+	// then stay out of their files.
+	RolledBack func(timeline uint64) bool
+	// Unfinished, if set, says why Copies lacks files. The log then stays for the next start.
+	Unfinished error
 	// Copies are the files that have been recreated in Dir from logged metadata, by their former numbers.
 	Copies map[fsapi.Ino]SalvagedFile
 }
@@ -32,51 +35,80 @@ type SalvagedFile struct {
 func (fs *FS) replayIntents(ctx context.Context) error {
 	var files []closedFile
 	apply := func(f *intent.File) error {
-		n, err := fs.pinReplayTarget(ctx, f)
-		if err != nil || n == nil {
+		targets, err := fs.replayTargets(ctx, f)
+		if err != nil {
 			return err
 		}
-		defer n.unpin()
-		files = append(files, fs.writeback.redirty(n, f))
+		for _, ino := range targets {
+			n, err := fs.names.pinNode(ctx, ino)
+			if err != nil {
+				return err
+			}
+			files = append(files, fs.writeback.redirty(n, f))
+			n.unpin()
+		}
 		return nil
 	}
 	return fs.o.Intents.Log.Replay(apply, func() error {
 		fs.o.Log.Info("the intent log has been replayed", "volume", fs.vol, "files", len(files))
 		fs.writeback.intents.track(files)
-		return fs.writeback.intents.update(ctx)
+		if err := fs.writeback.intents.update(ctx); err != nil {
+			return err
+		}
+		return fs.o.Intents.Salvage.Unfinished
 	})
 }
 
-// pinReplayTarget returns the node that is to get the writes of f, or nil if they are not needed.
-func (fs *FS) pinReplayTarget(ctx context.Context, f *intent.File) (*node, error) {
+// replayTargets returns the files that are to get the writes of f. It creates one in lost+found if they have no other place.
+func (fs *FS) replayTargets(ctx context.Context, f *intent.File) (targets []fsapi.Ino, err error) {
 	if c, ok := fs.o.Intents.Salvage.Copies[f.Ino]; ok && buildsOn(f, &c.Former) {
-		return fs.names.pinNode(ctx, c.Ino)
+		targets = append(targets, c.Ino)
 	}
+	stored, inPlace, err := fs.examineLogged(ctx, f)
+	switch wasDeleted := len(f.Path) == 0; {
+	case err != nil:
+		return nil, err
+	case inPlace:
+		return append(targets, f.Ino), fs.recordLoggedAppend(f)
+	case stored, wasDeleted, len(targets) > 0:
+		return targets, nil
+	}
+	ino, err := fs.salvageFile(ctx, f)
+	return []fsapi.Ino{ino}, err
+}
+
+// examineLogged reports whether the file of f has its writes already, or else may get them.
+func (fs *FS) examineLogged(ctx context.Context, f *intent.File) (stored, inPlace bool, err error) {
 	n, err := fs.names.pinNode(ctx, f.Ino)
 	if errors.Is(err, fsapi.Stale) || errors.Is(err, fsapi.NotExist) {
-		return fs.pinSalvageFile(ctx, f)
+		return false, false, nil
 	}
 	if err != nil {
-		return nil, err
+		return false, false, err
 	}
 	defer n.unpin()
 	a := n.attr()
-	stored := a.Btime.UnixNano() == f.Btime && a.ContentVersion() == f.Dirty.Content && a.Size == f.Dirty.Size && a.Change >= f.Dirty.Change
-	retainedSince := a.Change >= f.Dirty.Change && fs.checkMutable(ctx, n) != nil
-	switch {
-	case stored:
-		return nil, nil //nolint:nilnil // as the comment says
-	case !buildsOn(f, &a), retainedSince, fs.o.Intents.Salvage.Always:
-		return fs.pinSalvageFile(ctx, f)
+	changed := a.Change >= f.Dirty.Change
+	if changed && a.Btime.UnixNano() == f.Btime && a.ContentVersion() == f.Dirty.Content && a.Size == f.Dirty.Size {
+		return true, false, nil
 	}
-	if last := f.Append; last.Seq != 0 { // as a flush of these bytes would
-		applied := fsapi.AppliedWrites{AppendSeq: last.Seq, AppendOff: last.Off}
-		if err := fs.updateShared(func(tx *meta.Tx) error { return tx.SetAppliedWrites(last.Session, n.ino, applied) }); err != nil {
-			return nil, err
-		}
+	var (
+		salvage    = &fs.o.Intents.Salvage
+		rolledBack = salvage.RolledBack != nil && salvage.RolledBack(f.Timeline)
+		superseded = n.hasUncommittedData() // by a newer log
+		retained   = changed && fs.checkMutable(ctx, n) != nil
+		deleted    = a.Nlink == 0 && len(f.Path) > 0 // maybe because it looked empty
+	)
+	return false, buildsOn(f, &a) && !superseded && !rolledBack && !retained && !deleted, nil
+}
+
+// recordLoggedAppend keeps a session from appending its bytes in f a second time, as a flush of them would.
+func (fs *FS) recordLoggedAppend(f *intent.File) error {
+	if f.Append.Seq == 0 {
+		return nil
 	}
-	n.pin()
-	return n, nil
+	applied := fsapi.AppliedWrites{AppendSeq: f.Append.Seq, AppendOff: f.Append.Off}
+	return fs.updateShared(func(tx *meta.Tx) error { return tx.SetAppliedWrites(f.Append.Session, f.Ino, applied) })
 }
 
 // buildsOn reports whether a stored file has the content of f.Base plus some of f's writes, and nothing later that was synced.
@@ -91,11 +123,8 @@ func buildsOn(f *intent.File, a *fsapi.Attr) bool {
 	return onlyFlushed || sameContent || flushedInPart
 }
 
-// pinSalvageFile creates an empty file for f in lost+found. It returns nil for a file that had been deleted.
-func (fs *FS) pinSalvageFile(ctx context.Context, f *intent.File) (*node, error) {
-	if len(f.Path) == 0 {
-		return nil, nil //nolint:nilnil // as the comment says
-	}
+// salvageFile creates an empty file for f in lost+found. f has a path.
+func (fs *FS) salvageFile(ctx context.Context, f *intent.File) (fsapi.Ino, error) {
 	dirs := []string{meta.LostAndFoundName, fs.o.Intents.Salvage.Dir}
 	for _, name := range f.Path[:len(f.Path)-1] {
 		dirs = append(dirs, string(name))
@@ -110,11 +139,11 @@ func (fs *FS) pinSalvageFile(ctx context.Context, f *intent.File) (*node, error)
 		ino, err = fs.createSalvageFile(ctx, dirs[:2], name, fmt.Sprintf("~%d-%d%s", f.Ino, f.Dirty.Change, suffix), f)
 	}
 	if err != nil {
-		return nil, err
+		return 0, err
 	}
 	path, _ := vfs.PathOf(ctx, fs, ino) // only for the log
 	fs.o.Log.Warn("a file in the intent log is gone or has changed since, so its writes go to lost+found", "volume", fs.vol, "path", path)
-	return fs.names.pinNode(ctx, ino)
+	return ino, nil
 }
 
 func (fs *FS) createSalvageFile(ctx context.Context, dirs []string, name, suffix string, f *intent.File) (ino fsapi.Ino, err error) {
@@ -126,7 +155,7 @@ func (fs *FS) createSalvageFile(ctx context.Context, dirs []string, name, suffix
 	return ino, err
 }
 
-// redirty gives n the logged state f, as dirty data. The writes have passed all checks when they were made. It consumes f.Writes.
+// redirty gives n the logged state f, as dirty data. The writes have passed all checks when they were made.
 func (wb *writeback) redirty(n *node, f *intent.File) closedFile {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -136,9 +165,8 @@ func (wb *writeback) redirty(n *node, f *intent.File) closedFile {
 	if at := min(f.TruncateAt, f.Dirty.Size); at < n.in.Size {
 		n.data.truncate(&wb.pages, at)
 	}
-	for i, w := range f.Writes {
+	for _, w := range f.Writes {
 		n.data.write(&wb.pages, w.Data, w.Off, 0)
-		f.Writes[i].Data = nil
 	}
 	now := wb.now()
 	n.in.MarkModified(now)

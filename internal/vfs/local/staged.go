@@ -187,6 +187,8 @@ func (n *node) canStageLocked(s fsapi.SessionID, p *vfs.StagedWrite) (bool, erro
 		return false, errOtherSession
 	case n.gone || n.typ != fsapi.TypeRegular || p.Off > fsapi.MaxFileSize-p.N:
 		return false, nil
+	case n.mayBeLogged && len(n.staged) == 0 && n.hasUncommittedDataLocked(): // the intent log needs all bytes of a version
+		return false, nil
 	case len(n.staged) >= maxStagedWrites:
 		return false, errStaged
 	}
