@@ -22,7 +22,8 @@ type closeRig struct {
 	*rig
 	log       *stallingLog
 	onSegment atomic.Pointer[func(bytes int64) error]
-	back      chan struct{} // closed at the end of the test
+	onAdd     atomic.Pointer[func()] // called once, while a flush collects data
+	back      chan struct{}          // closed at the end of the test
 	files     int
 	outages   local.Outages
 	staging   atomic.Bool // segments look like staging copies
@@ -61,6 +62,13 @@ type segmentHookBatch struct {
 
 func (b segmentHookBlob) NewBatch(ctx context.Context, vol fsapi.VolumeID, c blob.Class) local.BlobBatch {
 	return segmentHookBatch{b.Blob.NewBatch(ctx, vol, c), b.r}
+}
+
+func (b segmentHookBatch) Add(ctx context.Context, ino fsapi.Ino, off int64, data []byte, hold bool) (int, error) {
+	if hook := b.r.onAdd.Swap(nil); hook != nil {
+		(*hook)()
+	}
+	return b.BlobBatch.Add(ctx, ino, off, data, hold)
 }
 
 func (b segmentHookBatch) Finish(ctx context.Context, mode blob.Mode) (*fsapi.StoredData, error) {

@@ -170,6 +170,17 @@ func TestOutdatedIntentLog(t *testing.T) {
 		r.wantsFile("1", old)
 		r.wantsFile("lost+found/unsaved/1.partial", slices.Concat(data, make([]byte, 1<<20)))
 	})
+	runIntentTest(t, "synced by a partial flush", func(r *intentRig) {
+		disk, synced := logged(r, 0), noise(5, 2<<20)
+		f := r.create("1")
+		r.write(f, synced, 0)
+		r.onAdd.Store(new(func() { r.write(f, noise(6, 1<<20), 2<<20) }))
+		r.onSegment.Store(new(func(int64) error { r.unplugDrive(); return nil }))
+		r.ok(f.Sync(r.ctx, false))
+		r.ok(f.Close())
+		r.restartWith(disk)
+		r.wantsFile("1", synced)
+	})
 	runIntentTest(t, "rolled back", func(r *intentRig) {
 		r.rolledBack = true
 		r.restartWith(logged(r, vfs.OpenTrunc))
