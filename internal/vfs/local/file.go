@@ -487,7 +487,9 @@ func (f *file) Sync(ctx context.Context, _ bool) error {
 	}
 	start := time.Now()
 	noteSync(&f.fs.writeback, f.n)
+	synced := f.logIfSyncIsLate()
 	err := f.fs.writeback.syncNode(ctx, f.n)
+	synced(err)
 	f.fs.stats.syncs.Add(1)
 	f.fs.stats.syncNanos.Add(int64(time.Since(start)))
 	if err != nil && (ctx.Err() != nil || f.fs.o.Outages != nil && errors.Is(err, fsapi.CodeOutage)) {

@@ -132,6 +132,17 @@ func TestClosedFilesSurviveCrashInOutage(t *testing.T) {
 			}
 		})
 	}
+	runIntentTest(t, "9P", func(r *intentRig) {
+		r.onSegment.Store(new(func(int64) error { return fsapi.NoSpace }))
+		_, f, err := r.fs.Create(r.ctx, &fsapi.Cred{Door: fsapi.ParseDoor("9p")}, fsapi.RootIno, "new", vfs.NewNode{Mode: 0o644}, rw)
+		r.ok(err)
+		r.write(f, data, 0)
+		r.fails(fsapi.NoSpace, f.Sync(r.ctx, false))
+		r.ok(f.Close())
+		r.restartWith(r.imageSoon())
+		r.endOutage()
+		r.wantsFile("new", data)
+	})
 	runIntentTest(t, "hung drive", func(r *intentRig) {
 		killed := make(chan struct{})
 		r.onSegment.Store(new(func(int64) error { <-killed; return fsapi.IO }))

@@ -228,6 +228,21 @@ func (l *intentLog) logOverdueFiles(w *closeWindow, done <-chan struct{}) {
 	}
 }
 
+// logIfSyncIsLate protects the file of a 9P client. That door syncs at a close, but Linux tells the program of no failure, not
+// even of a server that dies while it waits. The caller passes the result of its sync to synced.
+func (f *file) logIfSyncIsLate() (synced func(error)) {
+	if f.cred.Door.Name != "9p" || f.fs.o.Intents == nil {
+		return func(error) {}
+	}
+	c := closedFile{n: f.n, change: f.n.attr().Change}
+	timer := time.AfterFunc(closeSlack, func() { f.fs.writeback.intents.track([]closedFile{c}) })
+	return func(err error) {
+		if err == nil {
+			timer.Stop()
+		}
+	}
+}
+
 // LogDirtyFiles copies dirty data to the intent log, for a process that may have to end without its drives. It leaves out the
 // files that only a session has changed, since that sends them again. It returns fsapi.NotSupported without Options.Intents.
 // Safe for concurrent use.

@@ -166,6 +166,7 @@ func (wb *writeback) redirty(n *node, f *intent.File) closedFile {
 		n.data.truncate(&wb.pages, at)
 	}
 	for _, w := range f.Writes {
+		wb.supersedeLossLocked(n, w.Off, w.Off+w.Len)
 		n.data.write(&wb.pages, w.Data, w.Off, 0)
 	}
 	now := wb.now()
