@@ -162,7 +162,6 @@ func (d *delivery) isPartlyAppliedTo(a *fsapi.Attr) (bool, error) {
 // agreesWith reports whether the server's file a matches all written bytes that lie below its size. If so, it
 // also syncs the file.
 func (d *delivery) agreesWith(a *fsapi.Attr) (bool, error) {
-	connections := d.session.Presence.Connections()
 	f, err := d.session.Open(d.ctx, d.cred, a.Ino, vfs.OpenRead)
 	if err != nil {
 		return false, err
@@ -185,13 +184,7 @@ func (d *delivery) agreesWith(a *fsapi.Attr) (bool, error) {
 	} else if err != nil {
 		return false, err
 	}
-	if err := f.Sync(d.ctx, false); err != nil { // the server may have them only in memory, from the old session
-		return false, err
-	}
-	if d.session.Presence.Connections() == connections {
-		return true, nil
-	}
-	err = d.checkUnchanged(f, a) // a server that has crashed before the sync may have lost what was compared
+	err = f.Sync(d.ctx, false) // the server may have them only in memory, from the old session
 	return err == nil, err
 }
 

@@ -117,13 +117,8 @@ func (d *delivery) start(p *updatePlan, f vfs.File) error {
 	if !save {
 		return nil
 	}
-	return d.checkUnchanged(f, d.existing) // the disk may have been slow
-}
-
-// checkUnchanged returns errChanged unless f still has the content that it had with the attributes a.
-func (d *delivery) checkUnchanged(f vfs.File, a *fsapi.Attr) error {
-	now, err := f.Attr(d.ctx)
-	if err == nil && !vfs.SameContent(&now, a) {
+	now, err := f.Attr(d.ctx) // the disk may have been slow
+	if err == nil && !vfs.SameContent(&now, d.existing) {
 		return d.errChanged()
 	}
 	return err

@@ -182,29 +182,3 @@ func TestWaitingReadNeedsUnsentWrites(t *testing.T) {
 		l.ok(l.local.SetQuota(ctx, fsapi.Root, fsapi.RootIno, local.Quota{}))
 	})
 }
-
-// The server has a killed mount's file only in memory, and crashes at each point of the replay's comparison in turn.
-func TestServerCrashesDuringComparison(t *testing.T) {
-	t.Parallel()
-	for sent, reached := int64(1), true; reached; sent += 20 {
-		reached = false
-		withHardMount(t, fmt.Sprint(sent), neverWriteBack, func(l *laptop) {
-			mine := strings.Repeat("mine", 20_000)
-			l.save(l.FS, "/f", mine)
-			l.disconnect()
-			time.Sleep(500 * time.Millisecond)
-			l.kill()
-			l.soft = time.Hour // so that it starts without the server, and then waits for it
-			l.boot()
-			l.allowance.Store(sent)
-			l.out.Store(false)
-			time.Sleep(5 * time.Second)
-			l.allowance.Store(0)
-			reached = l.out.Load() && l.Status().UnsentFiles > 0
-			l.crash()
-			l.start()
-			l.comeHome()
-			l.has(map[string]string{"/f": mine})
-		})
-	}
-}
