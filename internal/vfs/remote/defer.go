@@ -233,6 +233,7 @@ func (d *dirLease) setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s 
 	if a.Type == fsapi.TypeRegular && (set.Atime != nil || set.Mtime != nil) {
 		i := d.fs.acquireInode(ino)
 		defer i.release()
+		i.setBase(a) // a closed file without writes has none, and a late replay would take it for changed
 		if !ch.attachWrite(i, &pendingWrite{end: math.MaxInt64, set: &vfs.SetAttr{Atime: set.Atime, Mtime: set.Mtime}, cred: *c}) {
 			return fsapi.Attr{}, false
 		}

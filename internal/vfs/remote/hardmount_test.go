@@ -432,3 +432,23 @@ func TestWriteInFlightOutlivesSession(t *testing.T) {
 		})
 	}
 }
+
+// rsync sets the time of an empty file after it has closed it, and then its mode and name.
+func TestLateReplayOfTimes(t *testing.T) {
+	withHardMount(t, "empty file", nil, func(l *laptop) {
+		ctx, dir, then := l.Context(), l.mkdir(l.FS, fsapi.RootIno, "d"), time.Unix(5, 0)
+		a, f, err := l.Create(ctx, mounted, dir, "tmp", vfs.NewNode{Mode: 0o600}, rw)
+		l.ok(err)
+		l.ok(f.Close())
+		l.ok(failure(l.Setattr(ctx, mounted, a.Ino, vfs.SetAttr{Mtime: &then})))
+		l.ok(failure(l.Setattr(ctx, mounted, a.Ino, vfs.SetAttr{Mode: new(uint32(0o644))})))
+		l.ok(l.Rename(ctx, mounted, dir, "tmp", dir, "f", 0))
+		l.ok(l.Access(ctx, mounted, a.Ino, 0)) // sends the deferred changes
+		l.disconnect()
+		l.loseSession()
+		l.comeHome()
+		if got, err := l.local.Lookup(ctx, fsapi.Root, dir, "f"); err != nil || !got.Mtime.Equal(then) {
+			l.Errorf("the server has the time %v: %v", got.Mtime, err)
+		}
+	})
+}
