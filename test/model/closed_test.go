@@ -8,13 +8,20 @@ import (
 	"os"
 	"slices"
 	"syscall"
+	"time"
 
 	"github.com/strakefs/strake/test/harness"
+	"github.com/strakefs/strake/test/servers"
 )
 
 func isRemoteMount(d door) bool {
 	m, ok := d.(*mount)
 	return ok && m.remote
+}
+
+func isOwnMount(d door) bool {
+	m, ok := d.(*mount)
+	return ok && !m.remote
 }
 
 // keeperAfter returns the value of file.keptBy after a door has written f, which is nil for a new file.
@@ -97,6 +104,48 @@ func lateClient(w *world, s step) error {
 		return violated("closed file", "all files have arrived, but fsync fails: %v", err)
 	}
 	return errors.Join(checkInbox(w, want), removeTree(w, inboxDir), readAllVolumes(w))
+}
+
+// crashInOutage takes the bucket away in the middle of a copy to the server's own mount, and kills the server later. Each file
+// whose close had returned must be whole (D33).
+func crashInOutage(w *world, s step) error {
+	const count, copyTime, crashWindow = 6, 2 * time.Second, 15 * time.Second
+	m := w.doors[s.door].(*mount)
+	name := func(i int) string { return fmt.Sprint(inboxDir, "/", i) }
+	contents := make([][]byte, count)
+	for i := range contents {
+		contents[i] = w.freshContent()
+	}
+	if err := errors.Join(makeBucketInbox(w), syncAll(w), m.create(name(0), contents[0], false)); err != nil {
+		return err
+	}
+	host := m.host
+	undo := w.provider.Set(servers.DropsConnections)
+	closed, ended := make(chan int, count), make(chan struct{})
+	go func() {
+		defer close(ended)
+		for i := 1; i < count && os.WriteFile(m.dir()+name(i), contents[i], 0o644) == nil; i++ {
+			closed <- i
+		}
+	}()
+	time.Sleep(copyTime)
+	promised := 1 + len(closed)
+	time.Sleep(crashWindow)
+	if err := host.server.Signal(syscall.SIGKILL); err != nil {
+		return err
+	}
+	<-ended
+	host.stop(syscall.SIGKILL)
+	undo()
+	if err := start(w, host); err != nil {
+		return err
+	}
+	for i := range promised {
+		if err := checkStored(w, name(i), contents[i]); err != nil {
+			return err
+		}
+	}
+	return errors.Join(removeTree(w, inboxDir), awaitHealth(w))
 }
 
 // checkInbox checks that inboxDir has these files, and no others.
