@@ -97,7 +97,8 @@ class Server {
   unsaved() {
     const lines = this.read(this.log).split('\n')
     const report = lines.findLast(line => line.includes(' end_now=')) || ''
-    const what = / loses (.*)" end_now=/.exec(report)?.[1] || ''
+    const found = / now and (?:loses (.*)|leaves (.*) in .* for the next start)" end_now=/.exec(report)
+    const what = found?.[1] || found?.[2] || ''
     return { what, bytes: Number(/^(\d+) bytes/.exec(what)?.[1] || 0), why: / why=(.*)/.exec(report)?.[1] || '' }
   }
 
@@ -136,7 +137,7 @@ class Server {
         const { what, bytes, why } = this.unsaved()
         const left = [what, why].filter(Boolean).join(': ')
         if (!why || bytes < lastBytes) lastWell = performance.now()
-        else if (performance.now() - lastWell >= outageMs) this.abandon(`Lost: ${left}`)
+        else if (performance.now() - lastWell >= outageMs) this.abandon(`Not saved: ${left}`)
         lastBytes = bytes
         if (tenths % 300 === 50) waiting(left)
       }

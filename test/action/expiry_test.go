@@ -2,6 +2,7 @@ package action
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -49,10 +50,43 @@ func TestExpiredCredentials(t *testing.T) {
 			}
 
 			c.hour.Add(-1)
+			if name == "the end waits" {
+				logged, _ := filepath.Glob(filepath.Join(j.dir, "unsaved-*", "intent", "*"))
+				if len(logged) == 0 || !strings.Contains(j.log.String(), "kept in "+filepath.Dir(filepath.Dir(logged[0]))) {
+					t.Fatalf("the intent log %q is gone, or is not named", logged)
+				}
+				if !strings.Contains(j.log.String(), "batches of metadata changes") {
+					t.Error("the log does not say what is unsaved")
+				}
+				j.storeUnsaved(filepath.Dir(filepath.Dir(logged[0])))
+			}
 			next := newJob(t, bucket, "read-only", "true")
 			next.env = j.env
-			holds(t, "early", next.begin(), "early")
+			at = next.begin()
+			holds(t, "early", at, "early")
+			if _, err := os.Stat(filepath.Join(at, "late")); err != nil && name == "the end waits" {
+				t.Error(err)
+			}
 			next.end()
 		})
+	}
+}
+
+// storeUnsaved follows the advice of a job that has kept its data directory.
+func (j *job) storeUnsaved(data string) {
+	t := j.t
+	write(t, password+"\n", j.dir, "password")
+	server := exec.CommandContext(t.Context(), harness.Program(t), "serve", "--data", data, "--bucket", j.inputs["bucket"],
+		"--password-file", filepath.Join(j.dir, "password"), "--listen", "off")
+	server.Env, server.Stderr = append([]string{"STRAKE_MACHINE_SYNC=off"}, j.env...), t.Output()
+	if err := server.Start(); err != nil {
+		t.Fatal(err)
+	}
+	harness.Until(t, "the server answers", func() bool {
+		return exec.CommandContext(t.Context(), harness.Program(t), "--data", data, "ls", "/").Run() == nil
+	})
+	_ = server.Process.Signal(os.Interrupt)
+	if err := server.Wait(); err != nil {
+		t.Fatal(err)
 	}
 }
