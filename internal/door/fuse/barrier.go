@@ -22,9 +22,10 @@ import (
 func (s *Server) Sync(ctx context.Context) error { return s.r.barrier(ctx) }
 
 // WriteBack passes the kernel's dirty and mapped pages to the FS, without making them durable. It returns
-// fsapi.TimedOut if that makes no progress for 10 seconds. Pages that the FS refuses fail the next Sync.
+// fsapi.TimedOut if that makes no progress for 10 seconds, and then at once until it does.
+// Pages that the FS refuses fail the next Sync.
 func (s *Server) WriteBack(ctx context.Context) error {
-	return s.r.pages.untilStalled(ctx, 2*stallTimeout, s.r.pages.writeBack)
+	return s.r.pages.unlessStalled(ctx, 2*stallTimeout, s.r.pages.writeBack)
 }
 
 // SyncForMachine is Sync on behalf of sync(2). That call has no result, so a loss stays for Sync or Unmount to report.

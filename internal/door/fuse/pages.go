@@ -36,8 +36,9 @@ type pageWriter struct {
 	helper  atomic.Uint32 // its process ID; 0: none
 	aliases sync.Map      // name to fsapi.Ino
 
-	progress atomic.Uint64 // counts written requests and finished files
-	writing  atomic.Int64  // WRITE requests of cached pages that are being served
+	progress atomic.Uint64             // counts written requests and finished files
+	writing  atomic.Int64              // WRITE requests of cached pages that are being served
+	stall    atomic.Pointer[pageStall] // the last that unlessStalled has met, or nil
 
 	device sync.RWMutex // held shared during an invalidation
 	closed bool         // the descriptor of /dev/fuse must not be used; guarded by device
@@ -124,6 +125,25 @@ func (p *pageWriter) untilStalled(ctx context.Context, period time.Duration, ste
 			return fsapi.Errorf(fsapi.TimedOut, "the server or a drive has accepted nothing from %s for %v", p.r.o.Dir, period)
 		}
 	}
+}
+
+// pageStall is a write-back that has timed out.
+type pageStall struct {
+	progress uint64 // pageWriter.progress at that time
+	err      error
+}
+
+// unlessStalled is untilStalled, but fails at once while the stall that an earlier call has met goes on.
+func (p *pageWriter) unlessStalled(ctx context.Context, period time.Duration, step func(context.Context) error) error {
+	blocked := p.writing.Load() > 0 || len(p.running) > 0
+	if last := p.stall.Load(); last != nil && blocked && last.progress == p.progress.Load() {
+		return last.err
+	}
+	err := p.untilStalled(ctx, period, step)
+	if err != nil && ctx.Err() == nil {
+		p.stall.Store(&pageStall{p.progress.Load(), err})
+	}
+	return err
 }
 
 // mountPoint returns a directory at which the mount or a bind mount of it is visible, or "".
