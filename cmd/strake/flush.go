@@ -17,7 +17,8 @@ import (
 )
 
 type flushCmd struct {
-	Copies bool `help:"Wait also until every copy that a policy asks for is written."`
+	Copies     bool `help:"Wait also until every copy that a policy asks for is written."`
+	AcceptLoss bool `help:"Keep all files that are known to lack writes as they are, and stop reporting them."`
 }
 
 // Help implements kong.HelpProvider.
@@ -30,8 +31,10 @@ It covers what the kernel still holds for the server's own mounts, and for your 
 func (c *flushCmd) Run(g *globals) error {
 	server := g.client()
 	var lost error // reported last, so that everything else is saved
+	req := apiv1.FlushRequest{AcceptLoss: c.AcceptLoss}
 	flush := func() error {
-		_, err := client.Invoke(g.ctx, server, apiv1.Flush, api.Empty{})
+		_, err := client.Invoke(g.ctx, server, apiv1.Flush, req)
+		req.AcceptLoss = false // the user has not seen the losses that are found from here on
 		if errors.Is(err, fsapi.Lost) {
 			lost = cmp.Or(lost, err)
 			return nil

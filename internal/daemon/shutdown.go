@@ -95,6 +95,7 @@ func (s *server) unsaved() (u health.Unsaved) {
 		u.Paths = append(u.Paths, found.Paths...)
 		u.Failed = errors.Join(u.Failed, found.Err)
 		u.LostFiles += found.LostFiles
+		u.NewLoss = u.NewLoss || found.NewLoss
 		u.LostPaths = append(u.LostPaths, found.LostPaths...)
 	}
 	u.Paths, u.LostPaths = u.Paths[:min(len(u.Paths), namedFiles)], u.LostPaths[:min(len(u.LostPaths), namedFiles)]
@@ -171,7 +172,7 @@ func (s *server) save() error {
 }
 
 // shutdown closes the doors, flushes the volumes, and only then closes the stack, so that no write is lost. If the
-// process is exiting, it also fails for files that have lost writes before; a restart or a step-down must go on.
+// process is exiting, it also fails for files that have lost writes since its start; a restart or a step-down must go on.
 func (s *server) shutdown(exiting bool) error {
 	s.ready.Store(false)
 	// A door may wait for requests that are blocked by the sessions' grace period. After the term, the end of that
@@ -188,7 +189,7 @@ func (s *server) shutdown(exiting bool) error {
 	errs = append(errs, s.save())
 	if u := s.unsaved(); u.LostFiles > 0 {
 		s.log.Error(u.Losses())
-		if exiting {
+		if exiting && u.NewLoss {
 			errs = append(errs, fsapi.Errorf(fsapi.Lost, "%s: unless that client returns, write them again", u.Losses()))
 		}
 	}

@@ -14,9 +14,9 @@ import (
 )
 
 // Flush flushes the volumes that other metadata groups keep. It returns fsapi.Lost only after all groups are flushed.
-func (t *Table) Flush(ctx context.Context) (lost error) {
+func (t *Table) Flush(ctx context.Context, req apiv1.FlushRequest) (lost error) {
 	for _, number := range slices.Sorted(maps.Keys(t.counts())) {
-		switch _, err := client.Invoke(ctx, t.group(number).api, apiv1.Flush, api.Empty{}); {
+		switch _, err := client.Invoke(ctx, t.group(number).api, apiv1.Flush, req); {
 		case fsapi.KindOf(err) == fsapi.Lost:
 			lost = fmt.Errorf("group %d: %w", number, err)
 		case err != nil:

@@ -89,7 +89,7 @@ var (
 
 // Maintenance, checks and backups. Quiesce exists for tests, and may change in any release.
 var (
-	Flush = JSON[api.Empty, api.Empty]{post("/v1/admin/flush",
+	Flush = JSON[FlushRequest, api.Empty]{post("/v1/admin/flush",
 		"Make everything written durable, on drives, with the metadata's copies.")}
 	ShowJournal = JSON[api.Empty, api.Wal]{get("/v1/admin/wal", "The state of the journal and of what follows it.")}
 	GC          = JSON[api.GC, api.GCReport]{post("/v1/admin/gc", "One pass of packing, compaction and release.")}
@@ -123,3 +123,8 @@ var (
 	RevokeKit = JSON[api.KitID, api.Warned]{post("/v1/admin/kits/revoke",
 		"Take a recovery kit's right to open the keyring away.")}
 )
+
+// FlushRequest holds the arguments of Flush.
+type FlushRequest struct {
+	AcceptLoss bool `json:"accept_loss,omitempty"` // stop reporting the files that are known to lack writes
+}

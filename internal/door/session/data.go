@@ -368,5 +368,5 @@ func reportLoss(ctx context.Context, s *session, q *message.Loss) (message.Messa
 	for i, r := range q.Ranges {
 		ranges[i] = vfs.StagedRange{Off: r.Off, N: r.N}
 	}
-	return &message.Empty{}, s.vol.Local.ReportLoss(ctx, q.Ino, q.Last, ranges)
+	return &message.Empty{}, s.vol.Local.ReportLoss(ctx, q.Ino, q.Last, q.Since, ranges)
 }

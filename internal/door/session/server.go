@@ -65,7 +65,7 @@ type Backend interface {
 	HasLockWaiters(ino fsapi.Ino) bool
 	TouchAtime(ino fsapi.Ino)
 	SyncSessionWrites(ctx context.Context) error
-	ReportLoss(ctx context.Context, ino fsapi.Ino, last fsapi.ContentVersion, ranges []vfs.StagedRange) error
+	ReportLoss(ctx context.Context, ino fsapi.Ino, last fsapi.ContentVersion, since time.Time, ranges []vfs.StagedRange) error
 	Migrating() bool
 	Locate(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, q vfs.LocateRequest) (l vfs.Layout, ok bool, err error)
 	StageWrite(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appends bool, p vfs.StagedWrite) (off int64, ok bool, err error)

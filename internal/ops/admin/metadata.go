@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/door/localmount"
@@ -35,20 +36,40 @@ type Metadata struct {
 
 // flushWithMounts is flush after the barrier of this process's mounts (D33). When all else is saved, it returns
 // fsapi.Lost for files that lack writes.
-func (h *Metadata) flushWithMounts(ctx context.Context, _ api.Empty) (api.Empty, error) {
+func (h *Metadata) flushWithMounts(ctx context.Context, req apiv1.FlushRequest) (api.Empty, error) {
+	if req.AcceptLoss { // first, so that a loss which this flush finds is reported
+		for _, v := range h.volumes.All() {
+			v.Local.AcceptLosses()
+		}
+	}
 	h.drives.ProbeSoon() // the mounts may wait for a drive that has returned
 	mountErr := localmount.SyncAll(ctx)
 	if err := h.flushGroup(ctx); err != nil { // one mount's failure must not keep the rest from being saved
 		return api.Empty{}, err
 	}
-	groupsErr := h.routes.Flush(ctx)
+	groupsErr := h.routes.Flush(ctx, req)
 	errs := []error{groupsErr, mountErr}
 	for _, v := range h.volumes.All() {
 		if err := v.Local.CheckIntact(ctx); err != nil {
 			errs = append(errs, fmt.Errorf("volume %s: %w", v.Name(), err))
 		}
 	}
-	return api.Empty{}, errors.Join(errs...)
+	return api.Empty{}, joinFlushErrors(errs)
+}
+
+// joinFlushErrors is errors.Join, but its kind is fsapi.Lost only if that of all errors is. Callers take that kind to mean
+// that everything else is saved.
+func joinFlushErrors(errs []error) error {
+	all := errors.Join(errs...)
+	for _, err := range errs {
+		if joined, ok := err.(interface{ Unwrap() []error }); ok {
+			err = joinFlushErrors(joined.Unwrap())
+		}
+		if kind := fsapi.KindOf(err); err != nil && kind != fsapi.Lost {
+			return fsapi.Errorf(kind, "%s", all.Error())
+		}
+	}
+	return all
 }
 
 // flush writes back all volumes and copies the metadata to the drives, in all groups. Callers that also need all
@@ -57,7 +78,7 @@ func (h *Metadata) flush(ctx context.Context) error {
 	if err := h.flushGroup(ctx); err != nil {
 		return err
 	}
-	if err := h.routes.Flush(ctx); !errors.Is(err, fsapi.Lost) { // an earlier loss must not prevent a recovery kit
+	if err := h.routes.Flush(ctx, apiv1.FlushRequest{}); !errors.Is(err, fsapi.Lost) { // an earlier loss must not prevent a recovery kit
 		return err
 	}
 	return nil

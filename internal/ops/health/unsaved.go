@@ -18,6 +18,7 @@ type Unsaved struct {
 
 	LostFiles int      // files that already lack writes, which no waiting brings back
 	LostPaths []string // some of them
+	NewLoss   bool     // one of them has lost writes under this server
 }
 
 // Nothing reports whether everything is saved.

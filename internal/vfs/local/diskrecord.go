@@ -103,6 +103,9 @@ func (fs *FS) updateDisk(ctx context.Context, c *fsapi.Cred, n *node, ch xattrCh
 		connected := fs.locks.connections(n.ino)[u.Attachment.ID] != vfs.LockNone
 		return applyDiskUpdate(list, &u, connected)
 	})
+	if err == nil && u.Op == disk.OpRelease {
+		fs.releaseDiskLoss(n)
+	}
 	switch {
 	case err != nil:
 		return err
@@ -115,6 +118,20 @@ func (fs *FS) updateDisk(ctx context.Context, c *fsapi.Cred, n *node, ch xattrCh
 	defer cancel()
 	_ = fs.o.Meta.Sync(ctx) // no write depends on this update, and the next OpSet syncs it
 	return nil
+}
+
+// releaseDiskLoss keeps the writes that a disk's earlier clients have lost from failing the flush of a new one.
+func (fs *FS) releaseDiskLoss(n *node) {
+	connected := len(fs.locks.connections(n.ino)) > 0
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	switch l := n.lossLocked(); {
+	case l == nil || l.byMount: // a mount's loss is in the status, and stays
+	case connected: // the handles that were open at the loss must keep their write-back error
+		l.reported = true
+	default:
+		fs.writeback.supersedeLossLocked(n, 0, fsapi.MaxFileSize)
+	}
 }
 
 // applyDiskUpdate returns list after u. connected says whether the flock of u.Attachment is held.

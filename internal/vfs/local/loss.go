@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
@@ -11,7 +12,8 @@ import (
 
 // lostWrites records that a file lacks bytes which were written to it. It fails the next fsync by any handle and every rename
 // over another file, and FindUnsaved lists it (D6). It ends when the bytes are written again, as by a client that returns,
-// or are truncated or deleted. Until then it pins its node, and lossrecord.go keeps it across restarts. Guarded by node.mu.
+// are truncated or deleted, or by AcceptLosses. Until then it pins its node, and lossrecord.go keeps it across restarts.
+// Guarded by node.mu.
 //
 // Only writes that were on another node are ever given up. Data in this process's memory stays there until it is stored.
 type lostWrites struct {
@@ -19,6 +21,9 @@ type lostWrites struct {
 	err      error // of kind fsapi.Lost
 	reported bool  // by an fsync
 	byMount  bool  // else an upload wrote them, whose client was told of no success, or NBD, which has diskRecord
+
+	since     time.Time // snapshots from then on may have the incomplete file
+	inherited bool      // an earlier server has recorded all of it
 }
 
 // lossLocked returns n's lost writes, or nil. REQUIRES n.mu.
@@ -36,6 +41,9 @@ func (n *node) addLossLocked(l lostWrites) {
 	}
 	if earlier := n.flushErr.lost; earlier != nil {
 		l.ranges, l.byMount = append(l.ranges, earlier.ranges...), l.byMount || earlier.byMount
+		if earlier.since.Before(l.since) {
+			l.since = earlier.since
+		}
 	} else {
 		n.pin()
 	}
@@ -43,8 +51,9 @@ func (n *node) addLossLocked(l lostWrites) {
 }
 
 // ReportLoss durably records that another node has given up acknowledged writes to a file. Only Off and N of the ranges
-// count. It does nothing if the file is deleted, or has the version that the last of those writes gave it.
-func (fs *FS) ReportLoss(ctx context.Context, ino fsapi.Ino, last fsapi.ContentVersion, ranges []vfs.StagedRange) error {
+// count. It does nothing if the file is deleted, or has the version that the last of those writes gave it. since is
+// when the first was acknowledged.
+func (fs *FS) ReportLoss(ctx context.Context, ino fsapi.Ino, last fsapi.ContentVersion, since time.Time, ranges []vfs.StagedRange) error {
 	n, err := fs.names.pinNode(ctx, ino)
 	if isMissingInode(err) {
 		return nil
@@ -53,7 +62,7 @@ func (fs *FS) ReportLoss(ctx context.Context, ino fsapi.Ino, last fsapi.ContentV
 		return err
 	}
 	defer n.unpin()
-	l := lostWrites{err: errWritesLost, byMount: true}
+	l := lostWrites{err: errWritesLost, byMount: true, since: since}
 	for i := range ranges {
 		l.ranges = appendRange(l.ranges, byteRange{ranges[i].Off, ranges[i].End()})
 	}
@@ -103,7 +112,7 @@ func (wb *writeback) dropLostWritesLocked(n *node, err error) {
 	for i := range lost {
 		ranges = appendRange(ranges, byteRange{lost[i].Off, lost[i].End()})
 	}
-	n.addLossLocked(lostWrites{ranges: ranges, err: err, byMount: first.byMount})
+	n.addLossLocked(lostWrites{ranges: ranges, err: err, byMount: first.byMount, since: wb.now()})
 	wb.outdateLossRecordLocked(n)
 	wb.warnAbout(n.ino, "a file lacks writes that were staged on a node that is gone; their client sends them again if it returns", "from", lost[0].Off, "err", err)
 }
@@ -127,6 +136,43 @@ func (wb *writeback) supersedeLossLocked(n *node, off, end int64) {
 	n.unpin()
 	if !wb.closed.Load() { // no flush follows a deletion or a restore
 		wb.tasks.Go(func() { _ = wb.saveLossRecord(n) }) // flushVolume tries again
+	}
+}
+
+// endLossByRestore follows the restore of n from a snapshot. A snapshot from after the loss repairs nothing.
+func (fs *FS) endLossByRestore(ctx context.Context, n *node, id fsapi.SnapshotID) error {
+	n.mu.RLock()
+	l := n.lossLocked()
+	n.mu.RUnlock()
+	if l == nil {
+		return nil
+	}
+	snapshot, err := fs.o.Meta.SnapshotByID(ctx, fs.vol, id)
+	if err != nil {
+		return err
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.lossLocked() == l && snapshot.Created.Before(l.since) {
+		fs.writeback.supersedeLossLocked(n, 0, fsapi.MaxFileSize)
+	}
+	return nil
+}
+
+// AcceptLosses ends the losses that CheckIntact reports, and logs each file. The files stay as they are, so it also works
+// for old versions and under retention. The next FlushAll stores the change.
+func (fs *FS) AcceptLosses() {
+	if fs.o.ReadOnly { // only the server that writes can change the records
+		return
+	}
+	for _, n := range fs.names.nodes.pinReferenced() {
+		n.mu.Lock()
+		if l := n.lossLocked(); l != nil && l.byMount {
+			fs.writeback.supersedeLossLocked(n, 0, fsapi.MaxFileSize)
+			fs.writeback.warnAbout(n.ino, "an administrator has accepted that a file lacks writes")
+		}
+		n.mu.Unlock()
+		n.unpin()
 	}
 }
 

@@ -3,9 +3,12 @@ package local_test
 import (
 	"slices"
 	"testing"
+	"time"
 
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/disk"
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
@@ -153,7 +156,7 @@ func TestRestoreEndsALoss(t *testing.T) {
 	f, err := r.fs.Open(r.ctx, fsapi.Root, a.Ino, rw|vfs.OpenTrunc)
 	r.ok(err)
 	r.ok(f.Close())
-	r.ok(r.fs.ReportLoss(r.ctx, a.Ino, a.ContentVersion(), []vfs.StagedRange{{N: 9}}))
+	r.ok(r.fs.ReportLoss(r.ctx, a.Ino, a.ContentVersion(), time.Now().Add(time.Second), []vfs.StagedRange{{N: 9}}))
 	r.wantsLost("/f")
 	r.restore(local.RestoreRequest{Snapshot: "s", Path: "/f"})
 	r.ok(r.fs.Close(r.ctx))
@@ -163,4 +166,70 @@ func TestRestoreEndsALoss(t *testing.T) {
 		t.Errorf("the record %s is left", name)
 		return true
 	}))
+}
+
+// A node reports its loss late, so the newest snapshot at the report may already have the incomplete file.
+func TestOnlyAnEarlierSnapshotEndsALoss(t *testing.T) {
+	now := clocktest.NewManual(time.Now())
+	r := newRig(t, rigOptions{options: idle, clock: now})
+	r.put("/changed", []byte("good"))
+	r.put("/same", []byte("good"))
+	r.snapshot("before")
+	now.Advance(time.Second)
+	r.snapshot("after")
+	for _, path := range []string{"/changed", "/same"} {
+		a := r.path(path)
+		r.ok(r.fs.ReportLoss(r.ctx, a.Ino, a.ContentVersion()+1, now.Now(), []vfs.StagedRange{{Off: 4, N: 4}}))
+	}
+	f, err := r.fs.Open(r.ctx, fsapi.Root, r.path("/changed").Ino, rw)
+	r.ok(err)
+	r.write(f, []byte("G"), 0)
+	r.ok(f.Close())
+	r.restore(local.RestoreRequest{Snapshot: "after"})
+	r.wantsLost("/changed", "/same")
+	r.ok(r.fs.Close(r.ctx))
+	r.open(idle)
+	r.restore(local.RestoreRequest{Snapshot: "before"})
+	r.wantsLost()
+}
+
+func TestOldLossCanBeAccepted(t *testing.T) {
+	r := newRig(t, rigOptions{options: idle})
+	r.loseTail()
+	for _, want := range []bool{true, false} {
+		if u := local.FindUnsaved(r.ctx, r.fs, 0); u.NewLoss != want || u.LostFiles != 1 {
+			t.Errorf("unsaved: %+v, want NewLoss %v", u, want)
+		}
+		r.ok(r.fs.Close(r.ctx))
+		r.open(idle)
+	}
+	r.fs.AcceptLosses()
+	r.ok(r.fs.Close(r.ctx))
+	r.open(idle)
+	r.wantsLost()
+}
+
+func TestReleaseEndsADiskLoss(t *testing.T) {
+	for _, connected := range []bool{false, true} {
+		r := newRig(t, rigOptions{options: idle})
+		r.ok(r.create("vm").Close())
+		old, err := r.fs.Open(r.ctx, disk.Cred, r.path("/vm").Ino, rw)
+		r.ok(err)
+		gone := &away{data: []byte("data"), lost: fsapi.Errorf(fsapi.Lost, "it is gone")}
+		_, _, err = r.fs.StageWrite(r.ctx, disk.Cred, old.Ino(), false, vfs.StagedWrite{N: 4, Bytes: gone})
+		r.ok(err)
+		r.ok(r.fs.FlushAll())
+		if connected {
+			r.ok(old.SetLock(r.ctx, vfs.Lock{Owner: vfs.LockOwner{Door: disk.Door, Owner: 7}, Flock: true, Type: vfs.LockRead}, false))
+		}
+		r.ok(disk.Apply(r.ctx, r.fs, old.Ino(), disk.Update{Op: disk.OpRelease}))
+		fresh, err := r.fs.Open(r.ctx, disk.Cred, old.Ino(), rw)
+		r.ok(err)
+		r.ok(fresh.Sync(r.ctx, true))
+		if connected {
+			r.fails(fsapi.Lost, old.Sync(r.ctx, true))
+		}
+		r.ok(fresh.Close())
+		r.ok(old.Close())
+	}
 }

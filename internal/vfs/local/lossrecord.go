@@ -28,6 +28,7 @@ type lossRecord struct {
 	Ino      fsapi.Ino  `json:"ino"`
 	Btime    time.Time  `json:"btime"`  // tells the file from a later one with its number
 	Ranges   [][2]int64 `json:"ranges"` // start and end; none: the loss has ended, and the next start deletes the record
+	Since    time.Time  `json:"since,omitzero"`
 	Reported bool       `json:"reported,omitempty"`
 }
 
@@ -83,6 +84,9 @@ func (wb *writeback) saveLossRecord(n *node) error {
 	var earlier lossRecord
 	if !committed && json.Unmarshal(stored, &earlier) == nil { // a crash may yet undo the repair
 		r.Ranges = append(r.Ranges, earlier.Ranges...)
+		if len(earlier.Ranges) > 0 && (r.Since.IsZero() || earlier.Since.Before(r.Since)) {
+			r.Since = earlier.Since
+		}
 	}
 	r.mergeRanges()
 	value, err := json.Marshal(r)
@@ -108,7 +112,7 @@ func (n *node) currentLossRecord() (r lossRecord, committed bool) {
 	defer n.mu.RUnlock()
 	r = lossRecord{Ino: n.ino, Btime: n.in.Btime}
 	if l := n.lossLocked(); l != nil {
-		r.Reported = l.reported
+		r.Reported, r.Since = l.reported, l.since
 		for _, g := range l.ranges {
 			r.Ranges = append(r.Ranges, [2]int64{g.off, g.end})
 		}
@@ -177,7 +181,7 @@ func (wb *writeback) loadLossRecord(value []byte) (ended bool, err error) {
 	if !n.in.Btime.Equal(r.Btime) {
 		return true, nil
 	}
-	l := lostWrites{err: errWritesLost, reported: r.Reported, byMount: true}
+	l := lostWrites{err: errWritesLost, reported: r.Reported, byMount: true, since: r.Since, inherited: true}
 	for _, g := range r.Ranges {
 		l.ranges = appendRange(l.ranges, byteRange{g[0], g[1]})
 	}

@@ -477,7 +477,7 @@ func (t *treeCopy) updateFile(ctx context.Context, ino fsapi.Ino, source *meta.I
 	}
 	defer n.unpin()
 	if n.unchangedSince(source) {
-		return nil
+		return t.fs.endLossByRestore(ctx, n, t.snapshot)
 	}
 	if err := t.fs.claims.beginUse(ctx, t.c, n, fileUse{changes: true}); err != nil { // no share reservation keeps an administrator from restoring
 		return err
@@ -549,13 +549,10 @@ func (t *treeCopy) tryUpdateFile(ctx context.Context, n *node, g *versionGuard, 
 		changed, from = changed || did, end
 	}
 	if changed {
-		n.mu.Lock()
-		t.fs.writeback.supersedeLossLocked(n, 0, fsapi.MaxFileSize)
-		n.mu.Unlock()
 		t.counts.Changed++
 		t.fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: n.ino, Type: source.Type, Len: -1, Door: t.c.Door.Name})
 	}
-	return nil
+	return t.fs.endLossByRestore(ctx, n, t.snapshot)
 }
 
 // unchangedSince reports whether n is certainly equal to its state in the snapshot. Times alone do not prove that:

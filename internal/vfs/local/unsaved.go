@@ -20,6 +20,7 @@ type Unsaved struct {
 
 	LostFiles int      // files that already lack writes of a mount: see lostWrites
 	LostPaths []string // some of them
+	NewLoss   bool     // one of them has lost writes since the volume was opened
 }
 
 // FindUnsaved scans the cached inodes. It resolves at most limit paths of each kind, and none if the volume is closed. It waits for
@@ -46,6 +47,7 @@ func FindUnsaved(ctx context.Context, fs *FS, limit int) Unsaved {
 		}
 		if l := n.lossLocked(); l != nil && l.byMount && n.in.Nlink > 0 {
 			lost = append(lost, n.ino)
+			u.NewLoss = u.NewLoss || !l.inherited
 		}
 		n.mu.RUnlock()
 		n.unpin()
@@ -76,7 +78,8 @@ func (fs *FS) CheckIntact(ctx context.Context) error {
 	if u.LostFiles == 0 {
 		return nil
 	}
-	return fsapi.Errorf(fsapi.Lost, "%d files lack writes that were lost when a node failed, including %s: reconnect the client that wrote them, write them again, or delete them",
+	return fsapi.Errorf(fsapi.Lost, "%d files lack writes that were lost when a node failed, including %s: reconnect the client that wrote them, "+
+		"write them again, or keep them as they are with 'strake flush --accept-loss'",
 		u.LostFiles, strings.Join(u.LostPaths, ", "))
 }
 

@@ -27,6 +27,7 @@ type file struct {
 	openAttr   fsapi.Attr
 	replayable bool // writes go into the replay buffer
 	noWait     bool // fsapi.Cred.NoWait of the opener
+	byNineP    bool // a 9P client has opened it
 	closed     atomic.Bool
 	fatalErr   atomic.Pointer[error] // fails every use, for example after a lost lock; nil: usable
 	unreported atomic.Pointer[error] // a loss that the next Sync or Flush reports; nil: none
@@ -52,6 +53,7 @@ func (fs *FS) newHandle() uint64 {
 // addFile registers an open file, which takes over the caller's reference to i.
 func (fs *FS) addFile(i *inode, c *fsapi.Cred, handle uint64, flags vfs.OpenFlags, o *message.Opened) *file {
 	f := &file{fs: fs, inode: i, handle: handle, flags: flags &^ (vfs.OpenTrunc | vfs.OpenExcl), token: o.Token, openAttr: o.Attr, replayable: o.NeedsReplay, noWait: c.NoWait}
+	f.byNineP = isNineP(c)
 	f.stableAtServer.Store(o.Stable)
 	i.setNoXattrs(o.NoXattrs)
 	i.setBase(&o.Attr)
@@ -147,6 +149,7 @@ func (fs *FS) openAtServer(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, fl
 // openTruncating runs an open with vfs.OpenTrunc as a numbered data change.
 func (i *inode) openTruncating(ctx context.Context, o *onceCall, q *message.Open, a *message.Opened) error {
 	pending := newTruncation(0)
+	pending.byNineP = isNineP(&q.Cred)
 	if err := i.beginWrite(ctx, pending); err != nil {
 		return err
 	}
@@ -296,7 +299,7 @@ func (f *file) write(ctx context.Context, p []byte, off int64) (int, error) {
 	if f.fs.dirLease.write(ctx, f, p, off) {
 		return len(p), nil
 	}
-	pending := &pendingWrite{off: off, end: off + int64(len(p))}
+	pending := &pendingWrite{off: off, end: off + int64(len(p)), byNineP: f.byNineP}
 	q := &message.Write{Handle: f.handle, Off: off, Append: f.flags&vfs.OpenAppend != 0}
 	if q.Append {
 		pending.off, pending.end = 0, math.MaxInt64
@@ -349,6 +352,7 @@ func (f *file) Truncate(ctx context.Context, size int64) error {
 		return err
 	}
 	pending := newTruncation(size)
+	pending.byNineP = f.byNineP
 	if err := f.inode.beginWrite(ctx, pending); err != nil {
 		return err
 	}

@@ -37,7 +37,6 @@ type inode struct {
 	// The writes with numbers below these were followed by the loss of a lock, another client's write, or a reclaim.
 	lockLostAt, sharedAt, resentAt uint64 // guarded by mu
 
-	wasLocked  bool            // see noteDoorLocks; guarded by mu
 	handedOver bool            // the spool changes the file after base; guarded by mu
 	base       vfs.FileVersion // of the file before uncommitted; guarded by mu
 	baseKnown  bool            // only the writes in uncommitted have changed the file since; guarded by mu
@@ -73,6 +72,7 @@ type pendingWrite struct {
 	truncateTo *int64
 	set        *vfs.SetAttr
 	cred       fsapi.Cred // of set
+	byNineP    bool       // see ninep.go
 
 	cacheSeq  uint64     // for cache.fill, from before the change
 	wantLease bool       // the call requests a cache lease on the inode

@@ -79,7 +79,7 @@ func (c *cache) applyNotice(m *message.Changes) {
 	for n := range m.List {
 		change := &m.List[n]
 		own := n < len(m.Own) && m.Own[n]
-		if c.applyChange(change, own); !own && change.Kind == fsapi.ChangeContent {
+		if c.applyChange(change, own); !own && change.Kind == fsapi.ChangeContent && fs.Unsaved.spooled() {
 			findInode(fs, change.Ino).noteForeignWrite()
 		}
 		if change.Kind != fsapi.ChangeCreate && change.Kind != fsapi.ChangeRename { // a replaced file lingers for long enough to be opened

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -20,8 +19,6 @@ type lockHolders struct {
 	files     map[fsapi.Ino][]uint32 // the locked files, each with the processes that lock it exclusively; guarded by mu
 	processes map[uint32]int         // how often each is in files; guarded by mu
 	depends   map[[2]uint32]bool     // results of Options.DependsOnLock, which reads /proc; guarded by mu
-
-	byNineP atomic.Bool // see noteDoorLocks
 }
 
 // maxDependencies bounds lockHolders.depends.
@@ -30,7 +27,6 @@ const maxDependencies = 1 << 14
 // confirmLocks records that the server agrees with the inode's lockSet.
 func (i *inode) confirmLocks() {
 	if !i.fs.Unsaved.spooled() {
-		i.noteDoorLocks()
 		return
 	}
 	i.mu.Lock()
@@ -45,7 +41,6 @@ func (i *inode) confirmLocks() {
 }
 
 func (h *lockHolders) reset() {
-	h.byNineP.Store(false)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.files, h.processes, h.depends = map[fsapi.Ino][]uint32{}, map[uint32]int{}, map[[2]uint32]bool{}

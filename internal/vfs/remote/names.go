@@ -147,7 +147,7 @@ func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.S
 // setSizeAndTimes sends q as a numbered write. data is the part of it that must be replayed.
 func (i *inode) setSizeAndTimes(ctx context.Context, q *message.Setattr, data vfs.SetAttr) (fsapi.Attr, error) {
 	var a message.Attr
-	k := &pendingWrite{end: math.MaxInt64, set: &data, cred: q.Cred}
+	k := &pendingWrite{end: math.MaxInt64, set: &data, cred: q.Cred, byNineP: isNineP(&q.Cred)}
 	if err := i.beginWrite(ctx, k); err != nil {
 		return fsapi.Attr{}, err
 	}

@@ -15,19 +15,19 @@ import (
 	"github.com/strakefs/strake/internal/vfs/remote"
 )
 
-// A node misses a failover while its 9P client closes a file, and Linux drops the error. The file then arrives
-// whole, or is on the server's record.
+// A node misses a failover while its 9P client closes a file, and Linux drops the error. The file is then
+// whole, or on the server's record.
 func TestNinePCloseAcrossLostSession(t *testing.T) {
 	for name, want := range map[string]struct {
 		content string
 		lost    bool
 	}{
-		"unchanged":         {"photo", false},
-		"interrupted":       {"photo", false},
-		"changed":           {"x", true},
-		"locked":            {"", true},
-		"lock file":         {"", true},
-		"locked but stored": {"photo", false},
+		"unchanged":      {"", true},
+		"interrupted":    {"", true},
+		"changed":        {"x", true},
+		"stored":         {"photo", false},
+		"opened by NFS":  {"", true},
+		"written by NFS": {"", false}, // its client sends the data again
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -49,19 +49,23 @@ func TestNinePCloseAcrossLostSession(t *testing.T) {
 				r.ok(err)
 				a, f, err := node.Create(ctx, cred, fsapi.RootIno, "new", regular, vfs.OpenWrite)
 				r.ok(err)
-				lock := vfs.Lock{Owner: vfs.LockOwner{Door: "9p:a", Owner: 1}, Type: vfs.LockWrite, End: 9}
-				switch name {
-				case "locked", "locked but stored":
-					r.ok(f.SetLock(ctx, lock, false))
-				case "lock file":
-					_, g, err := node.Create(ctx, cred, fsapi.RootIno, "lock", regular, vfs.OpenWrite)
+				open := func(c *fsapi.Cred) vfs.File {
+					g, err := node.Open(ctx, c, a.Ino, vfs.OpenWrite)
 					r.ok(err)
-					defer g.Close()
-					r.ok(g.SetLock(ctx, lock, false))
+					return g
 				}
-				_, err = f.WriteAt(ctx, []byte("photo"), 0)
+				writer, nfs := f, &fsapi.Cred{Door: fsapi.ParseDoor("nfs")}
+				switch name {
+				case "opened by NFS":
+					defer open(nfs).Close()
+				case "written by NFS":
+					writer = open(nfs)
+					defer writer.Close()
+					defer open(cred).Close()
+				}
+				_, err = writer.WriteAt(ctx, []byte("photo"), 0)
 				r.ok(err)
-				if name == "locked but stored" {
+				if name == "stored" {
 					r.ok(r.local.FlushAll())
 				}
 				offline.Store(true)

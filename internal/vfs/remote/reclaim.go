@@ -16,14 +16,13 @@ import (
 // reclaim restores the FS's state at a restarted server: NFSv4 clients, handles, locks, uncommitted writes and deferred
 // changes. If the old session has ended, others may have taken the locks and changed the files. Then it only reopens
 // the handles, and hands the changes over to the spool, as it does with writes that the server refuses (D13, D33).
-// ninep.go has an exception.
 func (fs *FS) reclaim(l *link, ended bool) error {
 	fs.mu.Lock()
 	files, dirs := slices.Collect(maps.Values(fs.files)), slices.Collect(maps.Values(fs.dirs))
 	fs.mu.Unlock()
 	inodes := fs.allInodes()
 	if ended {
-		fs.onSessionEnded(l, inodes)
+		fs.onSessionEnded(inodes)
 	}
 	b := &reclaimer{l: l}
 	fs.nfsClients.resume(b, ended) // first, so that reclaimed locks are attributed to them
@@ -63,11 +62,10 @@ func forEachParallel[T any](list []T, fn func(T)) {
 	wg.Wait()
 }
 
-func (fs *FS) onSessionEnded(l *link, inodes []*inode) {
+func (fs *FS) onSessionEnded(inodes []*inode) {
 	cause := fsapi.Errorf(fsapi.Lost, "the server ended this mount's session after a timeout")
 	fs.dirLease.onSessionEnded()
-	notReplayed := slices.DeleteFunc(slices.Clone(inodes), func(i *inode) bool { return i.mayReplayNineP(l) })
-	fs.Unsaved.handOver(notReplayed, true, cause) // while it is known which writes were made under locks
+	fs.Unsaved.handOver(inodes, true, cause) // while it is known which writes were made under locks
 	for _, i := range inodes {
 		i.loseLocks()
 		if fs.forReplay {

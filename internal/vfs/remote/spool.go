@@ -78,6 +78,9 @@ func (s *Unsaved) handOverLocked(inodes []*inode, withBacklog bool, cause error)
 		fs.o.Spool.Adopt(list, cause)
 	default:
 		s.recordLost(list, err)
+		for i, listed := range writes {
+			fs.lossReports.add(i.ino, listed)
+		}
 	}
 	for i, listed := range writes {
 		i.forgetWrites(listed)
@@ -92,7 +95,6 @@ func (s *Unsaved) recordLost(list []UnsavedInode, err error) {
 	for _, u := range list {
 		s.fs.o.Log.Warn("a file lacks changes that were not synced", "inode", u.Ino, "err", err)
 		s.fs.Losses.Record(Loss{Ino: u.Ino, Err: err, Content: len(u.Writes) > 0, Kept: isDoor})
-		s.fs.lossReports.add(&u)
 		for _, name := range u.Names {
 			s.fs.Losses.Record(Loss{Ino: name.Dir, Err: err})
 		}
