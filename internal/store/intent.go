@@ -22,6 +22,7 @@ type intentState struct {
 	batches  *intent.Batches // nil unless this process writes shared metadata
 	disk     *datadir.Gauge  // nil if the volumes have no log
 	salvage  local.Salvage   // without Copies
+	found    bool            // the log was not empty at the start
 	timeline uint64          // local.Intents.Timeline
 	copies   SalvagedFiles
 }
@@ -87,14 +88,14 @@ func (n *Store) openVolumesWithIntents(ctx context.Context, mode datadir.Mode) e
 	dir := n.IntentLog()
 	if mode.IsTool() || n.Follower != nil || n.Drives.Guard.ReadOnly() {
 		if dir.HasFiles() {
-			n.Log.Warn("the store lacks the writes in the intent log until a server writes with this data directory", "dir", dir.Path)
+			n.Log.Error("the store lacks the writes in the intent log until a server writes with this data directory", "dir", dir.Path)
 		}
 		return n.Volumes.Open(ctx, mode)
 	}
 	if err := dir.Begin(); err != nil {
 		return err
 	}
-	n.intents.disk = datadir.NewGauge(n.FS, n.Dir.Path)
+	n.intents.disk, n.intents.found = datadir.NewGauge(n.FS, n.Dir.Path), dir.HasFiles()
 	salvaged, err := n.prepareSalvage(ctx, dir)
 	if err != nil {
 		return err
@@ -153,6 +154,14 @@ func (n *Store) intentsOf(id fsapi.VolumeID) *local.Intents {
 		return max(c.Avail-c.Floor(), 0) / 4 // a log exists twice while it is replaced, and other policies need room too
 	}
 	return &local.Intents{Log: n.IntentLog().Volume(id), Room: room, SaveMetadata: n.saveMetadata, Timeline: n.intents.timeline, Salvage: salvage}
+}
+
+// SalvageDir returns the directory in lost+found to which this start has put files from the intent log, if there were any.
+func (n *Store) SalvageDir() string {
+	if !n.intents.found {
+		return ""
+	}
+	return n.intents.salvage.Dir
 }
 
 // Frozen reports whether a volume that is not open yet will refuse changes, and whether that is because it is a site replica.

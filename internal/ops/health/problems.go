@@ -217,8 +217,8 @@ func unsavedProblem(u *Unsaved, refused bool) problem.Problem {
 	if refused {
 		why, todo = "the metadata cannot be written", "Strake stores them by itself when the metadata can be written again."
 	}
-	return problem.New("writes_unsaved", problem.Critical, "", "%v cannot be stored, and are in memory only: %s", u, why).
-		WithAdvice("Do not stop the server. %s", todo)
+	return problem.New("writes_unsaved", problem.Critical, "", "%v cannot be stored, and are only in memory or in the intent log: %s", u, why).
+		WithAdvice("Do not stop the server, and keep its data directory. %s", todo)
 }
 
 // notReady converts the error of Checker.Ready to a problem.

@@ -112,7 +112,7 @@ func (s *salvage) checkKey(vol fsapi.VolumeID, frame []byte) error {
 func (s *salvage) storeHas(ctx context.Context, f *meta.RemainingFile) (same bool) {
 	err := s.n.Meta.View(ctx, f.Volume, func(tx *meta.Tx) error {
 		in, err := tx.Lookup(f.Parent, f.Name)
-		same = err == nil && in.Btime.Equal(f.Btime) && in.Size == f.Size && in.ContentVersion() == f.ContentVersion()
+		same = err == nil && in.Btime.Equal(f.Btime) && isCopyOf(in, f) && in.ContentVersion() == f.ContentVersion()
 		return err
 	})
 	return err == nil && same

@@ -90,7 +90,7 @@ func (wb *writeback) stateAtClose(n *node) (c closedFile, atRisk bool) {
 	if n.in.Size <= int64(wb.o.MaxInlineBytes) { // it goes into the metadata
 		c.bytes = 0
 	}
-	unlinked, uncommitted, seq := n.in.Nlink == 0, n.hasUncommittedDataLocked(), n.seq
+	unlinked, uncommitted, seq := n.in.Nlink == 0, n.isModifiedLocked(), n.seq
 	n.mu.RUnlock()
 	return c, !unlinked && (uncommitted || !wb.o.Meta.IsDurable(seq))
 }
@@ -110,10 +110,34 @@ func (wb *writeback) chooseCloseStep(w *closeWindow, c closedFile, pol *effectiv
 		journalBytes = minSegmentBytes - 1
 	}
 	step, watch := w.admit(c, journalBytes)
-	if watch && !wb.closed.Load() {
-		wb.tasks.Go(func() { wb.storeClosedFiles(w) })
+	if watch {
+		wb.watchWindow(w)
 	}
 	return step
+}
+
+func (wb *writeback) watchWindow(w *closeWindow) {
+	if !wb.closed.Load() {
+		wb.tasks.Go(func() { wb.storeClosedFiles(w) })
+	}
+}
+
+// noteMtimeSet treats the mtime that a program has set on the server's mount like a closed file. rsync sets it after the close,
+// and then deletes its source. The caller does not hold n.mu.
+func (wb *writeback) noteMtimeSet(ctx context.Context, n *node) {
+	n.mu.RLock()
+	c, closeFollows := closedFile{n: n, change: n.in.Change, at: wb.now()}, n.writtenBytes > n.closedBytes && n.writers > 0
+	n.mu.RUnlock()
+	if closeFollows || wb.o.Outages == nil {
+		return
+	}
+	pol, err := wb.inherited.policyOf(ctx, n)
+	if err != nil || pol.Ack == policy.AckAsync { // write-back reports the error
+		return
+	}
+	if w := wb.windows.of(pol); w.add(c) {
+		wb.watchWindow(w)
+	}
 }
 
 // awaitsRetry reports whether the last write-back of n has failed.
@@ -142,7 +166,7 @@ func (wb *writeback) storeClosedFiles(w *closeWindow) {
 	if wb.o.Intents != nil { // this goroutine may come to wait for a drive
 		done := make(chan struct{})
 		defer close(done)
-		wb.tasks.Go(func() { wb.intents.logOverdueFiles(w, done) })
+		wb.tasks.Go(func() { wb.logOverdueFiles(w, done) })
 	}
 	for {
 		age, full := wb.o.FlushAge+closeSlack/2, false

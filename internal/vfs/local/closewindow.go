@@ -67,7 +67,12 @@ type closedFile struct {
 func (c *closedFile) isStored() bool {
 	c.n.mu.RLock()
 	defer c.n.mu.RUnlock()
-	return c.n.gone || c.n.storedChange >= c.change || !c.n.hasUncommittedDataLocked()
+	return c.n.gone || c.n.storedChange >= c.change || !c.n.isModifiedLocked()
+}
+
+// isModifiedLocked reports whether the content or the mtime is newer than in the metadata. REQUIRES n.mu.
+func (n *node) isModifiedLocked() bool {
+	return n.hasUncommittedDataLocked() || n.dirtyAttrs&attrMtime != 0
 }
 
 // closeStep is what a close must do before it returns.
@@ -134,6 +139,15 @@ func (w *closeWindow) admit(c closedFile, journalBytes int64) (step closeStep, w
 	return step, watch
 }
 
+// add is admit for a change that cannot be made to wait.
+func (w *closeWindow) add(c closedFile) (watch bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.files = append(w.files, c)
+	watch, w.watched = !w.watched, true
+	return watch
+}
+
 // provenBytesLocked returns how much the drives can be expected to store within the span. REQUIRES w.mu.
 func (w *closeWindow) provenBytesLocked(now time.Time) int64 {
 	span := w.span()
@@ -176,6 +190,18 @@ func (w *closeWindow) overdue() []closedFile {
 	w.dropStoredLocked()
 	if len(w.files) == 0 || w.v.now().Sub(w.files[0].at) <= w.span() {
 		return nil
+	}
+	// The oldest may stay for the whole outage, so remove the stored ones behind it.
+	all, taken := w.files, w.taken
+	w.files = nil
+	for i, c := range all {
+		if !c.isStored() {
+			w.files = append(w.files, c)
+			continue
+		}
+		if w.bytes -= c.bytes; i < taken {
+			w.taken--
+		}
 	}
 	return slices.Clone(w.files)
 }

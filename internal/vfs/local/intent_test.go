@@ -3,6 +3,7 @@ package local_test
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/intent"
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/vfs"
@@ -216,5 +218,27 @@ func TestCloseWaitsWithoutRoomForIntents(t *testing.T) {
 		if closed := r.move(5, 2<<20, 0); len(closed) != 2 {
 			r.Errorf("%d files were closed", len(closed))
 		}
+	})
+}
+
+// rsync sets the times after the close, while all flushers wait for a drive.
+func TestTimesAreStoredPastAHungDrive(t *testing.T) {
+	runIntentTest(t, "rsync", func(r *intentRig) {
+		r.hangDrive()
+		for i := range local.DefaultFlushers {
+			r.write(r.create(fmt.Sprint("open", i)), noise(uint64(10+i), 2<<20), 0)
+			time.Sleep(3 * time.Second)
+		}
+		mtime, ino := time.Unix(1e9, 0), r.path("1").Ino
+		_, err := r.fs.Setattr(r.ctx, &fsapi.Cred{Door: fsapi.ParseDoor("fuse")}, ino, vfs.SetAttr{Mtime: &mtime})
+		r.ok(err)
+		time.Sleep(5 * time.Second)
+		r.ok(r.meta.View(r.ctx, r.vol.ID, func(tx *meta.Tx) error {
+			in, err := tx.Inode(ino)
+			if err == nil && !in.Mtime.Equal(mtime) {
+				r.Errorf("the stored mtime is %v", in.Mtime)
+			}
+			return err
+		}))
 	})
 }

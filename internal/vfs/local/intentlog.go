@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/intent"
@@ -183,7 +184,7 @@ func (l *intentLog) logDirty(n *node, add func(*intent.File) error) error {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	in := &n.in
-	stored := !n.hasUncommittedDataLocked() || len(n.staged) > 0 // staging has begun only on a clean file
+	stored := !n.isModifiedLocked() || len(n.staged) > 0 // staging has begun only on a clean file
 	if stored || n.gone || in.Flags&meta.Orphan != 0 {
 		return nil
 	}
@@ -216,15 +217,35 @@ func (d *dirtyData) writes() (list []intent.Write) {
 	return list
 }
 
-// logOverdueFiles has a window's files logged whenever the oldest is overdue, until done is closed.
-func (l *intentLog) logOverdueFiles(w *closeWindow, done <-chan struct{}) {
-	for {
+// logOverdueFiles has a window's files logged whenever the oldest is overdue, until done is closed. Those that lack only their
+// times are committed instead, unless that hangs too: they need no drive, but all flushers may be waiting for one.
+func (wb *writeback) logOverdueFiles(w *closeWindow, done <-chan struct{}) {
+	var committing atomic.Bool
+	for tried := (time.Time{}); ; {
 		select {
-		case <-l.o.Clock.After(closeSlack / 2):
-			l.track(w.overdue())
+		case <-wb.o.Clock.After(closeSlack / 2):
 		case <-done:
 			return
 		}
+		var toCommit, toLog []closedFile
+		for _, c := range w.overdue() {
+			if committing.Load() || c.at.Before(tried) || c.n.hasUncommittedData() {
+				toLog = append(toLog, c)
+			} else {
+				toCommit = append(toCommit, c)
+			}
+		}
+		if len(toCommit) > 0 {
+			tried = wb.now()
+			committing.Store(true)
+			wb.tasks.Go(func() {
+				defer committing.Store(false)
+				for group := range slices.Chunk(toCommit, maxFlushGroup) {
+					wb.flushClosedFiles(group, false)
+				}
+			})
+		}
+		wb.intents.track(toLog)
 	}
 }
 
@@ -255,7 +276,7 @@ func (fs *FS) LogDirtyFiles(ctx context.Context) error {
 	for _, n := range fs.names.nodes.pinReferenced() {
 		n.mu.RLock()
 		switch c := (closedFile{n: n, change: n.in.Change}); {
-		case len(n.staged) > 0, !n.hasUncommittedDataLocked():
+		case len(n.staged) > 0, !n.isModifiedLocked():
 		case n.mayBeLogged:
 			closed, bytes = append(closed, c), bytes+n.dirtyBytesLocked()
 		case n.replayable == nil:

@@ -65,12 +65,13 @@ func (fs *FS) replayTargets(ctx context.Context, f *intent.File) (targets []fsap
 		targets = append(targets, c.Ino)
 	}
 	stored, inPlace, err := fs.examineLogged(ctx, f)
+	onlyTimes := len(f.Writes) == 0 && f.Base.Content == f.Dirty.Content
 	switch wasDeleted := len(f.Path) == 0; {
 	case err != nil:
 		return nil, err
 	case inPlace:
 		return append(targets, f.Ino), fs.recordLoggedAppend(f)
-	case stored, wasDeleted, len(targets) > 0:
+	case stored, wasDeleted, onlyTimes, len(targets) > 0:
 		return targets, nil
 	}
 	ino, err := fs.salvageFile(ctx, f)

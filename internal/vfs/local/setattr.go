@@ -138,6 +138,9 @@ func (fs *FS) setattrInSteps(ctx context.Context, finalCred *fsapi.Cred, n *node
 	if err == nil && buffersTimes {
 		err = fs.setTimes(ctx, c, n, s)
 	}
+	if err == nil && isFile && s.Mtime != nil && c.Door.Role == fsapi.RoleMount && c.Call.Session == 0 {
+		fs.writeback.noteMtimeSet(ctx, n)
+	}
 	if err == nil && makesReadOnly(s) {
 		err = fs.applyDefaultRetention(ctx, finalCred, n)
 	}
