@@ -97,7 +97,7 @@ type Options struct {
 	// OnCopiesChanged, if set, is called after a policy change alters the copies required for an inode and its
 	// descendants. It may be called concurrently.
 	OnCopiesChanged func(ino fsapi.Ino)
-	// BeforeSnapshot, if set, is called before each snapshot, and thus each clone, so that mounts can write back the
+	// BeforeSnapshot, if set, is called before each snapshot, and each clone of open files, so that mounts can write back the
 	// kernel's dirty pages. It may call the FS, and must not wait without a bound.
 	BeforeSnapshot func(ctx context.Context)
 	// StartInGrace keeps unlinked files until EndGrace, because sessions of the previous server may reopen them.

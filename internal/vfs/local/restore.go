@@ -64,7 +64,7 @@ func (fs *FS) RestoreSnapshot(ctx context.Context, c *fsapi.Cred, r RestoreReque
 		done.CopyProgress, err = fs.copyTo(ctx, c, s.ID, src, r.To, progress)
 		return done, err
 	}
-	if done.SafetySnapshot, err = fs.createAutoSnapshot(ctx, c, "before-restore"); err != nil {
+	if done.SafetySnapshot, err = fs.createAutoSnapshot(ctx, c, "before-restore", fsapi.RootIno); err != nil {
 		return done, err
 	}
 	before, err := fs.Snapshot(ctx, done.SafetySnapshot)
@@ -100,15 +100,15 @@ func (fs *FS) resolveInSnapshot(ctx context.Context, id fsapi.SnapshotID, at str
 	return ino, nil
 }
 
-// createAutoSnapshot takes a snapshot with a unique name made of prefix and the time, and returns the name.
-func (fs *FS) createAutoSnapshot(ctx context.Context, c *fsapi.Cred, prefix string) (string, error) {
+// createAutoSnapshot calls createSnapshot with a unique name made of prefix and the time, and returns the name.
+func (fs *FS) createAutoSnapshot(ctx context.Context, c *fsapi.Cred, prefix string, top fsapi.Ino) (string, error) {
 	base := prefix + "-" + fs.now().UTC().Format("2006-01-02T15:04:05Z")
 	for i := 1; ; i++ {
 		name := base
 		if i > 1 {
 			name = fmt.Sprintf("%s-%d", base, i)
 		}
-		s, err := fs.CreateSnapshot(ctx, c, vfs.Snapshot{Name: name, Auto: true})
+		s, err := fs.createSnapshot(ctx, c, vfs.Snapshot{Name: name, Auto: true}, top)
 		if err == nil || fsapi.KindOf(err) != fsapi.Exist {
 			return s.Name, err
 		}
@@ -272,7 +272,7 @@ func (fs *FS) Clone(ctx context.Context, c *fsapi.Cred, from, to string, progres
 		return done, fsapi.Errorf(fsapi.Invalid, "%s is not stored and cannot be cloned", path.Clean(from))
 	}
 	// A temporary snapshot makes the copy consistent.
-	name, err := fs.createAutoSnapshot(ctx, c, clonePrefix)
+	name, err := fs.createAutoSnapshot(ctx, c, clonePrefix, a.Ino)
 	if err != nil {
 		return done, err
 	}

@@ -480,3 +480,29 @@ func TestRestoreAndRetentionStopTheReplayOfEarlierWrites(t *testing.T) {
 		})
 	}
 }
+
+func TestCloneWaitsOnlyForItsOwnWriters(t *testing.T) {
+	asked := false
+	r := newRig(t, rigOptions{options: func(o *local.Options) { o.BeforeSnapshot = func(context.Context) { asked = true } }})
+	r.mkdir("/busy")
+	r.mkdir("/quiet")
+	r.put("/busy/open", nil)
+	r.put("/busy/closed", nil)
+	f, err := r.fs.Open(r.ctx, fsapi.Root, r.path("/busy/open").Ino, rw)
+	r.ok(err)
+	defer f.Close()
+	check := func(from, to string, want bool) {
+		asked = false
+		_, err := r.fs.Clone(r.ctx, fsapi.Root, from, to, nil)
+		r.ok(err)
+		if asked != want {
+			t.Errorf("the clone of %s to %s asked the mounts: %v", from, to, asked)
+		}
+	}
+	check("/busy", "/a", true)
+	check("/busy/open", "/b", true)
+	check("/busy/closed", "/c", false)
+	check("/quiet", "/d", false)
+	r.batch(vfs.Op{Kind: vfs.OpLink, Path: "/busy/open", To: "/quiet/link"})
+	check("/quiet", "/e", true)
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/chans"
@@ -42,6 +43,41 @@ func (fs *FS) Snapshot(ctx context.Context, name string) (vfs.Snapshot, error) {
 // CreateSnapshot takes a snapshot that includes all writes acknowledged before the call. It uses s.Name, s.Until and
 // s.Auto, and returns fsapi.Exist if the name is taken.
 func (fs *FS) CreateSnapshot(ctx context.Context, c *fsapi.Cred, s vfs.Snapshot) (vfs.Snapshot, error) {
+	return fs.createSnapshot(ctx, c, s, fsapi.RootIno)
+}
+
+// mayHaveWriters reports whether top, or a file below it, may be open for writing. Unless top is the root, directory
+// leases must be suspended, since they hide open files.
+func (fs *FS) mayHaveWriters(ctx context.Context, top fsapi.Ino) bool {
+	if top == fsapi.RootIno || fs.reclaiming.Load() { // mounts have yet to reopen their files
+		return true
+	}
+	nodes := fs.names.nodes.pinReferenced()
+	defer unpinAll(nodes)
+	return slices.ContainsFunc(nodes, func(n *node) bool {
+		n.mu.RLock()
+		writers, links := n.writers, n.in.Nlink
+		n.mu.RUnlock()
+		if writers == 0 || links == 0 {
+			return false
+		}
+		if links > 1 { // any of its names may be below top
+			return true
+		}
+		for ino := n.ino; ino != fsapi.RootIno; {
+			parent, _, err := fs.Parent(ctx, ino)
+			if ino == top || err != nil {
+				return true
+			}
+			ino = parent
+		}
+		return false
+	})
+}
+
+// createSnapshot is CreateSnapshot for a caller that reads only the subtree top. It does not wait for the mounts unless
+// they may be writing there.
+func (fs *FS) createSnapshot(ctx context.Context, c *fsapi.Cred, s vfs.Snapshot, top fsapi.Ino) (vfs.Snapshot, error) {
 	if c.Uid != 0 {
 		return vfs.Snapshot{}, fsapi.Errorf(fsapi.NotPermitted, "only the superuser takes snapshots")
 	}
@@ -54,7 +90,7 @@ func (fs *FS) CreateSnapshot(ctx context.Context, c *fsapi.Cred, s vfs.Snapshot)
 	if reason := fs.frozenErr.Load(); reason != nil && !s.Auto { // the snapshot would not move with the volume
 		return vfs.Snapshot{}, *reason
 	}
-	if fs.o.BeforeSnapshot != nil && fs.frozenErr.Load() == nil { // a frozen volume would refuse the pages
+	if fs.o.BeforeSnapshot != nil && fs.frozenErr.Load() == nil && fs.mayHaveWriters(ctx, top) { // a frozen volume would refuse the pages
 		fs.o.BeforeSnapshot(ctx)
 	}
 	if err := fs.leases.recallAll(ctx, nil); err != nil {
