@@ -192,6 +192,9 @@ const (
 	// OpenStable is for FS.Open without OpenWrite. Attr, ReadAt, Seek and CopyRange of the handle see the file as it was
 	// when it was opened, also after an OpPut or an append. After other changes of the content, reads may fail with ErrChanged.
 	OpenStable OpenFlags = 1 << 13
+	// OpenUpload is for FS.Create of a name that satisfies IsUploadTemp. Even if a mount creates it, the file then skips
+	// the trash, and is removed if it is abandoned. Servers before 0.26.0 ignore it.
+	OpenUpload OpenFlags = 1 << 14
 )
 
 // RenameFlags are those of renameat2(2).

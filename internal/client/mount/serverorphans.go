@@ -57,30 +57,32 @@ func (o *ServerOrphans) deliverAll(ctx context.Context) {
 			return
 		}
 	}
-	for id, s := range due {
+	for id, spools := range due {
 		why := failed
 		if failed == nil {
 			o.unmatched[id], why = true, errOtherIdentity
 		}
-		o.Log.Warn("an earlier mount has not saved everything: 'strake spool' says what to do", "left", describe(s, new(s.status())), "why", why)
+		for _, s := range spools {
+			o.Log.Warn("an earlier mount has not saved everything: 'strake spool' says what to do", "left", describe(s, new(s.status())), "why", why)
+		}
 	}
 }
 
-// due returns the identities that have unsent changes, each with one of its orphans.
-func (o *ServerOrphans) due() map[identity]spool {
-	due := map[identity]spool{}
+// due returns the identities that have unsent changes, each with its orphans.
+func (o *ServerOrphans) due() map[identity][]spool {
+	due := map[identity][]spool{}
 	for _, s := range InData(o.Data).spools() {
 		rec, err := s.record()
 		isOurs := err == nil && rec.Identity.Store == o.Store && rec.Identity.User == "" && !o.unmatched[rec.Identity]
 		if isOurs && s.isOrphan() && hasUnsent(new(s.status())) {
-			due[rec.Identity] = s
+			due[rec.Identity] = append(due[rec.Identity], s)
 		}
 	}
 	return due
 }
 
-// deliverTo delivers the orphans of a volume if they are due, and removes its identity from due.
-func (o *ServerOrphans) deliverTo(ctx context.Context, volume string, due map[identity]spool) error {
+// deliverTo delivers the orphans of a volume if they are due, and on success removes its identity from due.
+func (o *ServerOrphans) deliverTo(ctx context.Context, volume string, due map[identity][]spool) error {
 	if o.senders[volume] == nil {
 		o.senders[volume] = newOrphanSender(InData(o.Data), remote.Options{
 			Dial: o.Dial, Volume: volume, Host: machineName(), Version: api.Version(), SinceBoot: host.Uptime, Log: o.Log,
@@ -96,11 +98,16 @@ func (o *ServerOrphans) deliverTo(ctx context.Context, volume string, due map[id
 	if id.Volume, err = volumeIdentity(ctx, session); err != nil {
 		return err
 	}
-	if due[id] != "" {
-		delete(due, id)
-		sender.losses = &session.Losses
-		sender.deliverAll(ctx, id)
+	if len(due[id]) == 0 {
+		return nil
 	}
+	sender.losses = &session.Losses
+	sender.deliverAll(ctx, id)
+	if err := ctx.Err(); err != nil { // the sender has not logged what remains
+		due[id] = o.due()[id]
+		return err
+	}
+	delete(due, id)
 	return nil
 }
 

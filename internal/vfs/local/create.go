@@ -145,7 +145,8 @@ func (fs *FS) create(ctx context.Context, c *fsapi.Cred, d *node, name string, n
 	}
 	err := m.run(func(x *txOp) (err error) {
 		created.in, err = x.createPreset(d.ino, name, nn, c.Call.Preset)
-		if err == nil && flags != nil && c.Door.Role != fsapi.RoleMount && vfs.IsUploadTemp(name) { // a mount may be copying one
+		mayUpload := flags != nil && (c.Door.Role != fsapi.RoleMount || *flags&vfs.OpenUpload != 0) // a mount may be copying one
+		if err == nil && mayUpload && vfs.IsUploadTemp(name) {
 			err = meta.AddUpload(x.tx, created.in.Ino)
 		}
 		return err

@@ -1,7 +1,6 @@
 package offline
 
 import (
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"path"
@@ -99,23 +98,6 @@ func (d *delivery) chooseName(dir fsapi.Ino, name string, partial bool) (to stri
 	}
 }
 
-// tempName is the same in each attempt. vfs.IsUploadTemp exempts it from retention and the trash.
-func (d *delivery) tempName() string {
-	id := sha256.Sum256(fmt.Append(nil, d.batch.stamp(), " ", uint64(d.Ino)))
-	return fmt.Sprintf("%scopy-%x", fsapi.TempPrefix, id[:12])
-}
-
-func (d *delivery) removeTemp(dir fsapi.Ino) error {
-	return d.session.Unlink(d.ctx, d.cred, dir, d.tempName())
-}
-
-func (d *delivery) createTemp(dir fsapi.Ino, n vfs.NewNode, flags vfs.OpenFlags) (fsapi.Attr, vfs.File, error) {
-	if err := d.removeTemp(dir); err != nil && !gone(err) {
-		return fsapi.Attr{}, nil, err
-	}
-	return d.session.Create(d.ctx, d.cred, dir, d.tempName(), n, flags|vfs.OpenExcl)
-}
-
 func (d *delivery) publish(dir fsapi.Ino, name string, n vfs.NewNode, base *fsapi.Attr) (err error) {
 	a, f, err := d.createTemp(dir, n, vfs.OpenWrite)
 	if err != nil {
@@ -128,6 +110,9 @@ func (d *delivery) publish(dir fsapi.Ino, name string, n vfs.NewNode, base *fsap
 	}()
 	if err = d.copyBase(base, f); err == nil {
 		err = d.write(f)
+	}
+	if err != nil {
+		d.emptyTemp(f)
 	}
 	_ = f.Close() // setAttributes reports lost writes
 	if err != nil {

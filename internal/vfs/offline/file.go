@@ -191,13 +191,17 @@ func (f *file) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, n
 	if !ok {
 		return 0, fsapi.Errorf(fsapi.CrossDevice, "the files to copy between are of two volumes")
 	}
+	adoptions := f.fs.spool.adoptions.Load()
 	target, err := to.serverHandle(ctx)
 	if err != nil {
 		return 0, err
 	}
 	f.fs.shadows.drop(to.attr.Ino)
-	n, err = readServer(ctx, f, func(o vfs.File) (int64, error) { return o.CopyRange(ctx, off, target, dstOff, n) })
-	return n, to.changed(err)
+	n, err = withServer(ctx, f, func(o vfs.File) (int64, error) { return o.CopyRange(ctx, off, target, dstOff, n) })
+	if to.changed(err) == nil && f.fs.spool.adoptions.Load() != adoptions { // a second copy could overwrite another client's save
+		return 0, fsapi.Errorf(fsapi.Lost, "this mount's session ended during a copy, which may lack the latest writes: copy the file again")
+	}
+	return n, err
 }
 
 func (f *file) Sync(ctx context.Context, dataOnly bool) error {

@@ -30,6 +30,9 @@ type replay struct {
 
 	byIno       map[fsapi.Ino]*delivery
 	interrupted atomic.Pointer[error] // the server was lost, so later steps would build on unknown results
+
+	stagingMu sync.Mutex
+	staging   map[fsapi.Ino]*stagingDir // guarded by stagingMu
 }
 
 // delivery is the state of one entry during a replay.
@@ -58,7 +61,7 @@ const parallelDeliveries = 16
 // interrupted; the entries that have not ended then need another attempt.
 func (r *replay) run() error {
 	var all []*delivery
-	r.byIno = map[fsapi.Ino]*delivery{}
+	r.byIno, r.staging = map[fsapi.Ino]*delivery{}, map[fsapi.Ino]*stagingDir{}
 	for _, e := range r.batch.Entries {
 		d := &delivery{replay: r, entry: e, cred: e.Writer.cred(), begun: e.Begun}
 		all, r.byIno[e.Ino] = append(all, d), d
@@ -136,6 +139,11 @@ const changedOrRefused = "it was changed on the server meanwhile, a lock was los
 
 // updateExisting finds the entry's inode at the server, and delivers all but a rename unless it is a directory.
 func (d *delivery) updateExisting() (done bool, err error) {
+	if d.Update != nil && d.Update.TempDir != 0 {
+		if err := d.removeTemp(d.Update.TempDir); err != nil && d.isInterruption(err) { // else the server removes it later
+			return false, err
+		}
+	}
 	a, err := d.session.Getattr(d.ctx, d.Ino)
 	switch {
 	case err != nil && !gone(err) && (!isRefusal(err) || d.isInterruption(err)):

@@ -54,9 +54,6 @@ func (d *delivery) applyContent() error {
 func (d *delivery) updateIfAllowed() (v verdict, err error) {
 	var plan *updatePlan
 	if d.Update != nil && !d.Damaged {
-		if dir, _, err := d.session.Parent(d.ctx, d.Ino); err == nil {
-			_ = d.removeTemp(dir) // on failure the server removes it later
-		}
 		if plan, err = d.planResumption(); err != nil {
 			return v, err
 		}
@@ -82,6 +79,8 @@ func (d *delivery) judge(a *fsapi.Attr) (verdict, error) {
 	ours := d.appliesTo(a) || isWritten && (same || d.begun)
 	switch {
 	case err != nil || ours:
+	case d.Update != nil && d.Update.Started: // planResumption has looked more closely than the cases below
+		same = same && !d.leavesHoles()
 	case same:
 		ours = d.begun && a.Size == d.Size
 	case d.mayBeContinuedIn(a):
@@ -98,7 +97,8 @@ func (d *delivery) judge(a *fsapi.Attr) (verdict, error) {
 	}
 	mayWrite := !d.Locked && !d.Damaged
 	switch {
-	case err != nil && !isRefusal(err) && (!ours || unreachable(err)): // a server that has lost these writes fails to read or sync them
+	// Other errors may last: a server fails to read or sync content that it has lost, or that is damaged.
+	case err != nil && (unreachable(err) || !ours && d.isInterruption(err)):
 		return conflicting, err
 	case same && !ours:
 		return continued, nil

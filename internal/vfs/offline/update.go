@@ -20,7 +20,7 @@ var errNeedsTurn = errors.New("the update must run alone")
 
 // update carries out a plan, and makes the content durable.
 func (d *delivery) update(p *updatePlan) error {
-	d.onUpdate(d.entry, p.record, p.destroys()) // so that the next attempt looks for the temporary file
+	d.onUpdate(d.entry, p.record, false)
 	if !p.destroys() {
 		return d.applyPlan(p, nil)
 	}
@@ -48,14 +48,28 @@ func (d *delivery) updateFromTemp(p *updatePlan) error {
 	if err != nil {
 		return err
 	}
+	p.record.TempDir = dir
+	d.onUpdate(d.entry, p.record, true)
+	if err := d.beginStaging(dir); err != nil {
+		return err
+	}
 	_, temp, err := d.createTemp(dir, vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600}, vfs.OpenRead|vfs.OpenWrite)
 	if err != nil {
+		d.endStaging(dir, 0)
 		return err
 	}
 	defer func() {
+		d.emptyTemp(temp)
 		_ = temp.Close()
-		_ = d.removeTemp(dir) // on failure the next attempt removes it, or else the server
+		changes := uint64(1)
+		if d.removeTemp(dir) == nil { // on failure the next attempt removes it, or else the server
+			changes++
+		}
+		d.endStaging(dir, changes)
 	}()
+	if err := d.checkQuota(temp, 0, totalBytes(p.missing)); err != nil { // the drives need the space in any case
+		return err
+	}
 	if err := d.writeSpans(temp, p.missing); err != nil {
 		return err
 	}
@@ -84,19 +98,13 @@ func (d *delivery) applyPlan(p *updatePlan, temp vfs.File) error {
 		return err
 	}
 	if p.shortens {
-		if err := f.Truncate(d.ctx, p.kept); err != nil {
-			return err
-		}
+		err = d.shorten(p, temp, f)
+	} else {
+		overwrites, growth := p.splitMissing()
+		err = d.fill(p, temp, f, slices.Concat(growth, overwrites)) // growth needs more space, and so may fail
 	}
-	for _, s := range p.growthFirst() {
-		if temp != nil {
-			err = d.cloneSpan(temp, f, s)
-		} else {
-			err = d.sendSpan(f, s, p.kept)
-		}
-		if err != nil {
-			return err
-		}
+	if err != nil {
+		return err
 	}
 	if d.Truncated {
 		if err := f.Truncate(d.ctx, d.Size); err != nil {
@@ -107,6 +115,36 @@ func (d *delivery) applyPlan(p *updatePlan, temp vfs.File) error {
 		return d.session.Unsaved.SyncInode(d.ctx, d.Ino)
 	}
 	return f.Sync(d.ctx, false) // this also covers clones, and what an earlier session has written
+}
+
+// shorten removes the old end of f only when f durably has the new bytes before it.
+func (d *delivery) shorten(p *updatePlan, temp, f vfs.File) error {
+	overwrites, growth := p.splitMissing()
+	if err := d.fill(p, temp, f, overwrites); err != nil {
+		return err
+	}
+	if err := d.session.Unsaved.SyncInode(d.ctx, d.Ino); err != nil {
+		return err
+	}
+	if err := f.Truncate(d.ctx, p.kept); err != nil {
+		return err
+	}
+	return d.fill(p, temp, f, growth)
+}
+
+// fill puts the written bytes of spans into f. temp is as for applyPlan.
+func (d *delivery) fill(p *updatePlan, temp, f vfs.File, spans []span) (err error) {
+	for _, s := range spans {
+		if temp != nil {
+			err = d.cloneSpan(temp, f, s)
+		} else {
+			err = d.sendSpan(f, s, p.kept)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // start records that the file f is about to change. Its version must have been checked after the plan was made.
@@ -162,26 +200,17 @@ func (d *delivery) sendSpan(f vfs.File, s span, kept int64) error {
 // already have the bytes.
 func (d *delivery) checkRoom(p *updatePlan, f vfs.File, stored bool) error {
 	size := d.existing.Size
-	checkQuota := func(n int64) error { // beyond the end of the file, every byte counts
-		if n <= 0 {
-			return nil
-		}
-		if err := f.Allocate(d.ctx, vfs.AllocCheckQuota, size, n); !errors.Is(err, fsapi.NotSupported) {
-			return err
-		}
-		return nil
-	}
 	var total, growth int64
 	for _, s := range p.missing {
 		total += s.End - s.Off
 		growth += max(s.End-max(s.Off, p.kept), 0)
 	}
 	holes := max(size-d.existing.Used, 0)
-	growth += min(holes, total-growth) // at worst the other bytes all fill holes
+	filled := min(holes, total-growth) // at worst the other bytes all fill holes
 	if p.shortens {
-		growth -= max(size-p.kept-holes, 0)
+		growth = max(growth-max(size-p.kept-holes, 0), 0)
 	}
-	if err := checkQuota(growth); err != nil || stored {
+	if err := d.checkQuota(f, size, filled+growth); err != nil || stored {
 		return err
 	}
 	st, err := d.session.Statfs(d.ctx, d.Ino)
@@ -189,10 +218,21 @@ func (d *delivery) checkRoom(p *updatePlan, f vfs.File, stored bool) error {
 		return err
 	}
 	// An overwrite needs space on the drives, but no quota. Avail is the smaller of the two.
-	if st.Avail == st.Free && errors.Is(checkQuota(total), fsapi.Quota) {
+	if st.Avail == st.Free && errors.Is(d.checkQuota(f, size, total), fsapi.Quota) {
 		return nil
 	}
 	return fsapi.Errorf(fsapi.NoSpace, "the store has room for only %d of %d bytes: delete something, or add a drive", st.Avail, total)
+}
+
+// checkQuota returns fsapi.Quota if f, which has size bytes, may not grow by n.
+func (d *delivery) checkQuota(f vfs.File, size, n int64) error {
+	if n <= 0 {
+		return nil
+	}
+	if err := f.Allocate(d.ctx, vfs.AllocCheckQuota, size, n); !errors.Is(err, fsapi.NotSupported) {
+		return err
+	}
+	return nil
 }
 
 const ownerWrite = 0o200
@@ -235,8 +275,10 @@ func (d *delivery) chmod(mode uint32) error {
 	return err
 }
 
-// growthFirst returns the missing ranges, beginning with those that need more space and so may fail.
-func (p *updatePlan) growthFirst() []span {
-	first := max(slices.IndexFunc(p.missing, func(s span) bool { return s.End > p.kept }), 0)
-	return slices.Concat(p.missing[first:], p.missing[:first])
+// splitMissing returns the missing ranges that end at or below kept, and the others.
+func (p *updatePlan) splitMissing() (overwrites, growth []span) {
+	if i := slices.IndexFunc(p.missing, func(s span) bool { return s.End > p.kept }); i >= 0 {
+		return p.missing[:i], p.missing[i:]
+	}
+	return p.missing, nil
 }

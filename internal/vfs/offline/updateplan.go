@@ -3,8 +3,10 @@ package offline
 import (
 	"bytes"
 	"crypto/sha256"
+	"encoding/binary"
 	"slices"
 
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -13,6 +15,9 @@ import (
 type updateRecord struct {
 	Before       vfs.FileVersion
 	Old          map[span][sha256.Size]byte // of the pieces to overwrite; never modified
+	Untouched    []byte                     // the digest of the bytes that stay; nil: unknown
+	Tail         []byte                     // the digest of the bytes that a truncation removes; nil: unknown
+	TempDir      fsapi.Ino                  // may have the temporary file; 0: none
 	Started      bool                       // the file may have changed; until then Old may be of another version
 	MadeWritable bool                       // see delivery.openForUpdate
 }
@@ -21,7 +26,7 @@ type updateRecord struct {
 type updatePlan struct {
 	record   updateRecord
 	kept     int64  // bytes of the old file that stay or are overwritten
-	shortens bool   // the file must first be truncated to kept
+	shortens bool   // the file must be truncated to kept
 	missing  []span // to write, sorted
 	started  bool   // the file may have changed since the plan was made
 }
@@ -72,39 +77,120 @@ func (d *delivery) planUpdate() (*updatePlan, error) {
 	if err == nil && a.ContentVersion() == d.Lineage.Base.Content {
 		p.missing = missing
 	}
+	// Without these digests the update still works, but cannot be resumed.
+	p.record.Untouched, _ = d.digest(d.unwritten(p.kept), p.kept)
+	p.record.Tail, _ = d.digest([]span{{p.kept, a.Size}}, p.kept)
 	return p, nil
 }
 
 // planResumption plans the rest of an update that an earlier attempt has begun. It returns nil if the file is
-// not as that attempt may have left it.
+// not known to be as that attempt may have left it.
 func (d *delivery) planResumption() (*updatePlan, error) {
 	a, before := d.existing, d.Update.Before
 	if a.ContentVersion() == before.Content && a.Size == before.Size {
 		return d.planUpdate()
 	}
-	if !d.Update.Started {
+	if !d.Update.Started || d.Lineage.WentBack(a) {
 		return nil, nil
 	}
 	p := &updatePlan{record: *d.Update, kept: d.keptOf(before.Size)}
-	endsInWrite := slices.ContainsFunc(d.Ranges, func(s span) bool { return s.Off < a.Size && a.Size <= s.End })
-	hasGrownAsPlanned := a.Size > p.kept && (endsInWrite || a.Size == d.Size)
-	if a.Size != p.kept && !hasGrownAsPlanned || d.Lineage.WentBack(a) {
+	isOurs, err := d.findProgress(p)
+	if err != nil && d.isInterruption(err) {
+		return nil, err
+	}
+	if err != nil || !isOurs { // content that cannot be read may be another client's
 		return nil, nil
 	}
-	hasOurs, hasForeign := a.Size != before.Size, false
-	missing, err := d.compare(p.kept, a.Size, func(piece span, theirs []byte, isNew bool) {
+	return p, nil
+}
+
+// findProgress sets p.shortens and p.missing. It reports whether the file differs from p.record only by a part of the update.
+func (d *delivery) findProgress(p *updatePlan) (isOurs bool, err error) {
+	size, before := d.existing.Size, p.record.Before
+	if size == before.Size && size > p.kept {
+		if p.shortens, err = d.hasDigest([]span{{p.kept, size}}, p.kept, p.record.Tail); err != nil {
+			return false, err
+		}
+	}
+	if p.shortens {
+		size = p.kept
+	}
+	endsInWrite := slices.ContainsFunc(d.Ranges, func(s span) bool { return s.Off < size && size <= s.End })
+	hasGrownAsPlanned := size > p.kept && (endsInWrite || size == d.Size)
+	if size != p.kept && !hasGrownAsPlanned {
+		return false, nil
+	}
+	if same, err := d.hasDigest(d.unwritten(size), p.kept, p.record.Untouched); err != nil || !same {
+		return false, err
+	}
+	hasOurs, hasForeign := d.existing.Size != before.Size, false
+	p.missing, err = d.compare(p.kept, size, func(piece span, theirs []byte, isNew bool) {
 		isOld := p.record.Old[piece] == sha256.Sum256(theirs)
 		hasOurs = hasOurs || isNew && !isOld
 		hasForeign = hasForeign || !isNew && !isOld
 	})
-	if err != nil && !isRefusal(err) {
-		return nil, err
+	return hasOurs && !hasForeign, err // without a trace of the update, the new version is another client's
+}
+
+// unwritten returns the ranges below size that the entry has not written. Some may be empty.
+func (e *entry) unwritten(size int64) (list []span) {
+	var off int64
+	for _, s := range e.Ranges {
+		list, off = append(list, span{off, min(s.Off, size)}), min(s.End, size)
 	}
-	if err != nil || hasForeign || !hasOurs { // without a trace of the update, the new version is another client's
+	return append(list, span{off, size})
+}
+
+func totalBytes(spans []span) (n int64) {
+	for _, s := range spans {
+		n += s.End - s.Off
+	}
+	return n
+}
+
+// A digest may download digestBytes, or digestFactor times the entry's written bytes if that is more.
+const (
+	digestBytes  = 16 << 20
+	digestFactor = 4
+)
+
+// digest hashes ranges of the server's file, or returns nil if they are too large. Pieces of zeros do not count, so the
+// holes that an update adds beyond kept do not change it.
+func (d *delivery) digest(spans []span, kept int64) ([]byte, error) {
+	sum, total := sha256.New(), totalBytes(spans)
+	if total == 0 {
+		return sum.Sum(nil), nil
+	}
+	if total > max(digestBytes, digestFactor*d.bytes()) {
 		return nil, nil
 	}
-	p.missing = missing
-	return p, nil
+	f, err := d.session.Open(d.ctx, d.cred, d.Ino, vfs.OpenRead)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = f.Close() }()
+	buf := make([]byte, min(total, copyBuffer))
+	for _, s := range spans {
+		for _, piece := range s.pieces(kept) {
+			n, err := f.ReadAt(d.ctx, buf[:piece.End-piece.Off], piece.Off)
+			if err != nil {
+				return nil, err
+			}
+			if bytes.Count(buf[:n], []byte{0}) < n {
+				sum.Write(binary.BigEndian.AppendUint64(nil, uint64(piece.Off)))
+				sum.Write(buf[:n])
+			}
+		}
+	}
+	return sum.Sum(nil), nil
+}
+
+func (d *delivery) hasDigest(spans []span, kept int64, want []byte) (bool, error) {
+	if want == nil {
+		return false, nil
+	}
+	got, err := d.digest(spans, kept)
+	return bytes.Equal(got, want), err
 }
 
 // compare calls visit with the server's bytes of each written piece, as far as they lie below size. isNew means that

@@ -223,16 +223,8 @@ func (o *onceCall) isHarmless() bool {
 	return o.op == message.OpSync || o.op == message.OpSyncDir
 }
 
-// isRepeatableWrite reports whether the call is a write at a fixed offset, for which a program still waits on a hard
-// mount. A new session may repeat it, since the program could as well have made it just now. If it depends on a lock
-// that has ended with the session, its handle has failed (D13).
-func (o *onceCall) isRepeatableWrite() bool {
-	q, isWrite := o.req.(*message.Write)
-	return isWrite && !q.Append && !o.abandoned && o.fs.o.Soft == 0 && !o.fs.lostLockSince(o.pid, o.lossesAtSend)
-}
-
 // onceCall is an at-most-once call. It is resent under the same slot and number until it has a reply, but a change
-// never in another session (except isRepeatableWrite), or after a lock that it may depend on was lost (D13).
+// never in another session, or after a lock that it may depend on was lost (D13).
 type onceCall struct {
 	op       uint16
 	req      request
@@ -261,7 +253,6 @@ type onceCall struct {
 	lossesAtSend int    // how many locks the FS had lost when it was sent first
 	absences     uint64 // Presence.absences then
 	unresolved   bool   // it may have been executed, and there is no reply
-	repeated     bool   // it is a write that an ended session has sent too
 	abandoned    bool   // the caller has given up
 	cancelledOn  *link  // the link that delivered the cancellation, or nil
 }
@@ -294,8 +285,6 @@ func (o *onceCall) resolve(ctx context.Context) error {
 			return ErrAway
 		case l.epoch != o.epoch && o.fs.Unsaved.spooled() && o.isHarmless():
 			o.req.Header().IsRetransmit = false
-		case l.epoch != o.epoch && o.fs.Unsaved.spooled() && o.isRepeatableWrite():
-			o.req.Header().IsRetransmit, o.repeated = false, true
 		case l.epoch != o.epoch:
 			o.unresolved = false
 			return errOutcomeUnknown()
@@ -314,10 +303,6 @@ func (o *onceCall) resolve(ctx context.Context) error {
 				o.unresolved = false
 				return err
 			}
-		}
-		if o.repeated && o.via.unreported.Load() != nil { // the earlier writes are in a conflict copy, or lost
-			o.unresolved = false
-			return errOutcomeUnknown()
 		}
 		o.epoch, o.unresolved = l.epoch, true
 		if o.abandoned && o.op == message.OpSetLock && o.cancelledOn != l {

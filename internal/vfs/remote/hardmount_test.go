@@ -392,10 +392,10 @@ func TestOverdueWritesAreOnDiskEncrypted(t *testing.T) {
 	})
 }
 
-// As on a hard NFS mount, a write that has no reply when the session ends goes on, unless that could harm another's data.
-func TestWriteInFlightOutlivesSession(t *testing.T) {
+// The server may have made a write that has no reply when the session ends. A second one could overwrite a later save.
+func TestWriteInFlightEndsWithSession(t *testing.T) {
 	for name, want := range map[string]map[string]string{
-		"plain":    {"/f": "one two"},
+		"plain":    {"/f": "one "},
 		"append":   {"/f": "one "},
 		"locked":   {"/f": "", "/f (conflict partial)": "one "},
 		"conflict": {"/f": "theirs", "/f (conflict partial)": "one "},
@@ -421,11 +421,7 @@ func TestWriteInFlightOutlivesSession(t *testing.T) {
 				l.save(l.local, "/f", "theirs")
 			}
 			l.out.Store(false)
-			if name == "plain" {
-				l.ok(<-written)
-			} else {
-				l.fails("the write", <-written, fsapi.Lost)
-			}
+			l.fails("the write", <-written, fsapi.Lost)
 			l.comeHome()
 			l.has(want)
 			l.hasLost = len(want) > 1

@@ -11,6 +11,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/door/session"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
 	"github.com/strakefs/strake/test/harness"
@@ -72,14 +73,14 @@ func (l *laptop) isReadOnly(ino fsapi.Ino) {
 // The connection breaks at each point of a replay in turn.
 func TestInterruptedUpdate(t *testing.T) {
 	t.Parallel()
-	stride := int64(211) // bytes
+	stride := int64(281) // bytes
 	if harness.Nightly() {
 		stride = 37
 	}
 	for name, e := range edits {
 		for _, mayStage := range []bool{true, false} {
-			for i, then := range []string{"nothing", "crashes", "another save"} {
-				for sent, reached := 1+int64(i)*stride/3, true; reached; sent += stride {
+			for i, then := range []string{"nothing", "crashes", "another save", "another edit"} {
+				for sent, reached := 1+int64(i)*stride/4, true; reached; sent += stride {
 					reached = false
 					withHardMount(t, fmt.Sprintf("%s/staged=%v/%s/%d", name, mayStage, then, sent), neverWriteBack, func(l *laptop) {
 						ino, want := l.strand(e, mayStage), map[string]string{"/f": e.want}
@@ -94,12 +95,20 @@ func TestInterruptedUpdate(t *testing.T) {
 						l.ok(l.local.Syncfs(l.Context()))
 						if now, _ := l.cat(l.local, "/f"); now == "" || name == "longer" && mayStage && now != e.old && now != e.want {
 							l.Errorf("meanwhile the file has %q", now)
+						} else if name == "shorter" && now != e.old && !strings.HasPrefix(now, e.want) {
+							l.Errorf("meanwhile the file has neither version: %q", now)
 						}
 						switch then {
 						case "crashes":
 							l.kill()
 							l.loseSession()
 							l.mountAgain()
+						case "another edit": // of a byte that the mount keeps, clears or removes
+							now, err := l.cat(l.local, "/f")
+							l.ok(err)
+							at := min(len(now)-1, map[string]int{"shorter": 9, "scattered": 2, "with hole": 2}[name])
+							l.survivesReplay(now[:at] + "T" + now[at+1:])
+							return
 						case "another save":
 							l.survivesReplay(strings.Repeat("T", len(e.want)))
 							l.isReadOnly(ino)
@@ -180,5 +189,66 @@ func TestWaitingReadNeedsUnsentWrites(t *testing.T) {
 			l.fails("a read or an open", <-results, fsapi.Quota)
 		}
 		l.ok(l.local.SetQuota(ctx, fsapi.Root, fsapi.RootIno, local.Quota{}))
+	})
+}
+
+func TestStagingLeavesNoTrace(t *testing.T) {
+	withHardMount(t, "trash and mtime", neverWriteBack, func(l *laptop) {
+		ctx, e, then := l.Context(), edits["longer"], time.Unix(5, 0)
+		l.strand(e, true)
+		l.ok(l.local.SetPolicy(ctx, fsapi.Root, fsapi.RootIno, policy.Policy{Trash: time.Hour}))
+		l.ok(failure(l.local.Setattr(ctx, fsapi.Root, fsapi.RootIno, vfs.SetAttr{Uid: new(uint32(1000)), Mtime: &then})))
+		l.comeHome()
+		l.has(map[string]string{"/f": e.want})
+		if trash, _, err := l.local.Trash(ctx, 10); err != nil || len(trash) > 0 {
+			l.Errorf("the trash has %v: %v", trash, err)
+		}
+		if a, err := l.local.Getattr(ctx, fsapi.RootIno); err != nil || !a.Mtime.Equal(then) {
+			l.Errorf("the directory has the time %v: %v", a.Mtime, err)
+		}
+	})
+}
+
+// unreadableFS fails to open files for reading.
+type unreadableFS struct{ *local.FS }
+
+func (u unreadableFS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
+	if flags&vfs.OpenWrite == 0 {
+		return nil, fsapi.Errorf(fsapi.IO, "damaged")
+	}
+	return u.FS.Open(ctx, c, ino, flags)
+}
+
+func TestUnreadableVersionIsConflict(t *testing.T) {
+	withHardMount(t, "same size", neverWriteBack, func(l *laptop) {
+		l.through = func(v *session.Volume) { v.FS = unreadableFS{v.FS.(*local.FS)} }
+		l.strand(edits["shorter"], true)
+		l.survivesReplay("TTTT")
+		l.has(map[string]string{"/f": "TTTT", "/f (conflict)": "mine"})
+	})
+}
+
+func TestCopyInFlightEndsWithSession(t *testing.T) {
+	withHardMount(t, "another save", neverWriteBack, func(l *laptop) {
+		l.save(l.local, "/from", "source")
+		l.save(l.local, "/to", "old")
+		l.ok(l.local.Syncfs(l.Context()))
+		from, err := l.open(l.FS, "/from", rw) // a read-only handle would make other calls before the copy
+		l.ok(err)
+		defer from.Close()
+		to, err := l.open(l.FS, "/to", vfs.OpenWrite)
+		l.ok(err)
+		defer to.Close()
+		l.save(l.FS, "/unsent", "mine")
+		synctest.Wait()
+		l.allowance.Store(1)
+		copied := make(chan error)
+		go func() { copied <- failure(from.CopyRange(l.Context(), 0, to, 0, 6)) }()
+		synctest.Wait()
+		l.loseSession()
+		l.save(l.local, "/to", "theirs")
+		l.comeHome()
+		l.fails("the copy", <-copied, fsapi.Lost)
+		l.has(map[string]string{"/from": "source", "/to": "theirs", "/unsent": "mine"})
 	})
 }
