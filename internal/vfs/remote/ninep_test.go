@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -99,6 +100,9 @@ func TestNinePCloseAcrossLostSession(t *testing.T) {
 				if u := local.FindUnsaved(ctx, r.local, 1); (u.LostFiles > 0) != want.lost {
 					t.Errorf("status: %+v", u)
 				}
+				if got := partialCopies(t, r.local); want.lost && got != "photo" || !want.lost && got != "" {
+					t.Errorf("the conflict copies have %q", got)
+				}
 				check := func(call string, err error) {
 					if want.lost && !errors.Is(err, fsapi.Lost) || !want.lost && err != nil {
 						t.Errorf("%s: %v", call, err)
@@ -113,4 +117,31 @@ func TestNinePCloseAcrossLostSession(t *testing.T) {
 			})
 		})
 	}
+}
+
+// partialCopies returns the joined content of the partial conflict copies in the root.
+func partialCopies(t *testing.T, fs vfs.FS) (content string) {
+	d, err := fs.OpenDir(t.Context(), fsapi.Root, fsapi.RootIno)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer d.Close()
+	var entries []fsapi.Dirent
+	if err := d.Read(t.Context(), 0, true, func(e fsapi.Dirent) bool { entries = append(entries, e); return true }); err != nil {
+		t.Fatal(err)
+	}
+	for _, e := range entries {
+		if !strings.Contains(e.Name, "partial") {
+			continue
+		}
+		f, err := fs.Open(t.Context(), fsapi.Root, e.Ino, vfs.OpenRead)
+		if err != nil {
+			t.Fatal(err)
+		}
+		p := make([]byte, e.Attr.Size)
+		n, _ := f.ReadAt(t.Context(), p, 0)
+		content += string(p[:n])
+		f.Close()
+	}
+	return content
 }

@@ -220,7 +220,7 @@ func (fs *FS) Close(ctx context.Context) error {
 // without loss or delay.
 func (fs *FS) Idle() bool {
 	unknown, _ := fs.dirLease.pending()
-	unknown += fs.abandoned.count() + int(fs.nfsClients.count.Load()) + len(fs.lossReports.pending())
+	unknown += fs.abandoned.count() + int(fs.nfsClients.count.Load()) + len(fs.lossReports.pending()) + int(fs.lossReports.copying.Load())
 	fs.cachedOpens.mu.Lock()
 	small := len(fs.cachedOpens.all)
 	fs.cachedOpens.mu.Unlock()

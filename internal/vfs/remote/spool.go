@@ -80,6 +80,7 @@ func (s *Unsaved) handOverLocked(inodes []*inode, withBacklog bool, cause error)
 		s.recordLost(list, err)
 		for i, listed := range writes {
 			fs.lossReports.add(i.ino, listed)
+			fs.keepAsCopy(i.ino, listed)
 		}
 	}
 	for i, listed := range writes {
