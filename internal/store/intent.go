@@ -19,12 +19,12 @@ type SalvagedFiles map[fsapi.VolumeID]map[fsapi.Ino]local.SalvagedFile
 
 // intentState is what a Store keeps for its intent log. It does not change after OpenVolumes.
 type intentState struct {
-	batches  *intent.Batches // nil unless this process writes shared metadata
-	disk     *datadir.Gauge  // nil if the volumes have no log
-	salvage  local.Salvage   // without Copies
-	found    bool            // the log was not empty at the start
-	timeline uint64          // local.Intents.Timeline
-	copies   SalvagedFiles
+	batches *intent.Batches // nil unless this process writes shared metadata
+	disk    *datadir.Gauge  // nil if the volumes have no log
+	salvage local.Salvage   // without Copies
+	found   bool            // the log was not empty at the start
+	start   uint64          // local.Intents.Start
+	copies  SalvagedFiles
 }
 
 // redoBatches gives a shared engine the batches that an earlier process could not upload.
@@ -120,13 +120,8 @@ func (n *Store) prepareSalvage(ctx context.Context, dir *intent.Dir) (done []*in
 	if err != nil {
 		return nil, err
 	}
-	n.intents.timeline, n.intents.copies = t.Version, SalvagedFiles{}
-	n.intents.salvage = local.Salvage{
-		Dir: "unsaved-" + datadir.Timestamp(n.Clock.Now()),
-		RolledBack: func(since uint64) bool {
-			return t.Rewind != nil && t.Rewind.Rollback && (len(t.Starts) == 0 || since != t.Version)
-		},
-	}
+	n.intents.start, n.intents.copies = t.NextStart(), SalvagedFiles{}
+	n.intents.salvage = local.Salvage{Dir: "unsaved-" + datadir.Timestamp(n.Clock.Now()), RolledBack: t.RolledBackSince}
 	branches, err := dir.Diverged()
 	for _, branch := range branches {
 		if err := n.o.SalvageBatches(ctx, n, branch.Read, n.intents.salvage.Dir, n.intents.copies); err != nil {
@@ -153,7 +148,7 @@ func (n *Store) intentsOf(id fsapi.VolumeID) *local.Intents {
 		}
 		return max(c.Avail-c.Floor(), 0) / 4 // a log exists twice while it is replaced, and other policies need room too
 	}
-	return &local.Intents{Log: n.IntentLog().Volume(id), Room: room, SaveMetadata: n.saveMetadata, Timeline: n.intents.timeline, Salvage: salvage}
+	return &local.Intents{Log: n.IntentLog().Volume(id), Room: room, SaveMetadata: n.saveMetadata, Start: n.intents.start, Salvage: salvage}
 }
 
 // SalvageDir returns the directory in lost+found to which this start has put files from the intent log, if there were any.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 )
 
 const volumePrefix = "volume-"
@@ -22,8 +23,10 @@ type File struct {
 	Mode uint32   `json:"mode"`
 	Uid  uint32   `json:"uid"`
 	Gid  uint32   `json:"gid"`
-	// Timeline tells a later start whether the store has been rolled back meanwhile.
-	Timeline uint64 `json:"timeline,omitempty"`
+	// Start is the number of the server's start that has logged it.
+	Start uint64 `json:"start,omitempty"`
+	// Unclosed means that no close has followed the last write.
+	Unclosed bool `json:"unclosed,omitempty"`
 
 	Base  Version `json:"base"`  // in the metadata
 	Dirty Version `json:"dirty"` // in memory
@@ -100,9 +103,14 @@ func (v *Volume) Replace(fill func(add func(*File) error) error) error {
 // Clear durably deletes what Replace has written.
 func (v *Volume) Clear() error { return v.dir.remove(v.name) }
 
-// Replay calls apply for each file in the logs that Dir.Begin has set aside, the newest log first, and then keep. If all
+// Replay calls apply for each file in the volume's earlier logs, the newest log first, and then keep. If all
 // that succeeds, it deletes those logs. A file that fails does not stop the others.
 func (v *Volume) Replay(apply func(*File) error, keep func() error) error {
+	if osfs.Exists(v.dir.FS, v.dir.path(v.name)) { // this process has closed the volume before
+		if err := v.dir.setAside([]string{v.name}); err != nil {
+			return err
+		}
+	}
 	names, err := v.found()
 	if err != nil || len(names) == 0 {
 		return err

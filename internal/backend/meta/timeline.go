@@ -66,6 +66,19 @@ type Start struct {
 	Seq    uint64    `json:"seq"` // of the last batch that it found
 }
 
+// NextStart returns the number that RecordStart will give.
+func (t *Timeline) NextStart() uint64 {
+	if n := len(t.Starts); n > 0 {
+		return t.Starts[n-1].Number + 1
+	}
+	return t.Version << 32 // above those from before a rewind
+}
+
+// RolledBackSince reports whether the last rewind was a rollback that followed the start with that number.
+func (t *Timeline) RolledBackSince(start uint64) bool {
+	return t.Rewind != nil && t.Rewind.Rollback && (len(t.Starts) == 0 || start>>32 != t.NextStart()>>32)
+}
+
 // Awaits reports whether a drive may have segments that are newer than the metadata.
 func (t *Timeline) Awaits(id fsapi.DriveID) bool {
 	return t.Rewind != nil && !slices.Contains(t.Examined, id) || slices.Contains(t.TakenOver, id)
@@ -167,10 +180,7 @@ func (s *Store) RecordExamined(ctx context.Context, version uint64, ids []fsapi.
 // RecordStart adds a start to the timeline. The change is durable after Sync.
 func (s *Store) RecordStart(ctx context.Context, start Start) error {
 	return s.changeTimeline(ctx, kv.UpdateOptions{}, func(_ kv.Tx, t *Timeline) {
-		start.Number = t.Version << 32 // above those from before a rewind
-		if n := len(t.Starts); n > 0 {
-			start.Number = t.Starts[n-1].Number + 1
-		}
+		start.Number = t.NextStart()
 		t.Starts = append(t.Starts[max(0, len(t.Starts)+1-maxStarts):], start)
 	})
 }

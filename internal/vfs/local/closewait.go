@@ -15,6 +15,7 @@ import (
 // awaitClose returns when a modified file is durable, or is expected to be within seconds. It waits out an outage until ctx
 // ends. The caller holds no lock.
 func (wb *writeback) awaitClose(ctx context.Context, n *node) error {
+	n.noteClosed()
 	c, atRisk := wb.stateAtClose(n)
 	if atRisk {
 		if err := wb.admitOrSync(ctx, c); err != nil {

@@ -24,6 +24,7 @@ type intentRig struct {
 	disk       *osfstest.Mem
 	room       int64
 	rolledBack bool
+	start      uint64
 }
 
 // runIntentTest passes fn a rig whose drive has just worked.
@@ -53,12 +54,12 @@ func (r *intentRig) restartWith(disk *osfstest.Mem) {
 	_ = r.fs.Close(r.ctx)
 	r.disk = disk
 	dir := &intent.Dir{FS: disk, Path: "/intent", Key: make([]byte, 32)}
-	r.ok(dir.Begin())
+	r.start++
 	r.open(func(o *local.Options) {
 		o.Blob, o.FlushAge, o.Outages = segmentHookBlob{o.Blob, r.closeRig}, time.Second, &r.outages
 		o.Intents = &local.Intents{
 			Log: dir.Volume(r.vol.ID), Room: func() int64 { return r.room }, SaveMetadata: func(context.Context) error { return nil },
-			Salvage: local.Salvage{Dir: "unsaved", RolledBack: func(uint64) bool { return r.rolledBack }},
+			Start: r.start, Salvage: local.Salvage{Dir: "unsaved", RolledBack: func(uint64) bool { return r.rolledBack }},
 		}
 	})
 }
@@ -198,6 +199,19 @@ func TestOutdatedIntentLog(t *testing.T) {
 		r.rolledBack = true
 		r.restartWith(logged(r, vfs.OpenTrunc))
 		r.endOutage()
+		r.wantsFile("1", old)
+		r.wantsFile("lost+found/unsaved/1", data)
+	})
+	runIntentTest(t, "served by another", func(r *intentRig) {
+		r.unplugDrive()
+		r.save("closed", data, 0, 0)
+		f := r.create("1")
+		r.ok(f.Truncate(r.ctx, 0))
+		r.write(f, data, 0)
+		r.start++
+		r.restartWith(r.disk) // Close logs both
+		r.endOutage()
+		r.wantsFile("closed", data)
 		r.wantsFile("1", old)
 		r.wantsFile("lost+found/unsaved/1", data)
 	})

@@ -27,8 +27,8 @@ type Intents struct {
 	Room func() int64
 	// SaveMetadata returns when the committed transactions survive a crash of this machine, even if their bucket is unreachable.
 	SaveMetadata func(context.Context) error
-	// Timeline is meta.Timeline.Version at this start.
-	Timeline uint64
+	// Start is the meta.Start.Number of this start.
+	Start uint64
 	// Salvage says what to do with logged writes that cannot be replayed in place.
 	Salvage Salvage
 }
@@ -41,7 +41,7 @@ type intentLog struct {
 	mu       sync.Mutex           // held during I/O
 	files    map[*node]loggedFile // guarded by mu
 	outdated bool                 // the log on the disk differs from files; guarded by mu
-	exists   bool                 // there may be a log on the disk; guarded by mu
+	exists   bool                 // there is a log on the disk; guarded by mu
 	watched  bool                 // watch is running; guarded by mu
 }
 
@@ -51,6 +51,16 @@ type loggedFile struct {
 	seq    kv.Seq // node.seq when it was last logged
 	logged uint64 // its change counter then
 }
+
+// noteClosed records a close of the present content.
+func (n *node) noteClosed() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.closedContent = n.in.ContentVersion()
+}
+
+// isClosedLocked reports whether a close has followed the last write. REQUIRES n.mu.
+func (n *node) isClosedLocked() bool { return n.closedContent == n.in.ContentVersion() }
 
 // allowLogging keeps n fit for the log until it is stored. It returns false if some of its bytes are on another machine.
 func (n *node) allowLogging() bool {
@@ -154,9 +164,9 @@ func (l *intentLog) rewriteLocked(ctx context.Context) error {
 		if saveErr = saveMetadata(); saveErr != nil && l.exists {
 			return saveErr
 		}
-		l.exists = true // even without their metadata, the files can go to lost+found
-		return nil
+		return nil // even without their metadata, the files can go to lost+found
 	})
+	l.exists = l.exists || err == nil
 	return cmp.Or(err, saveErr)
 }
 
@@ -189,7 +199,8 @@ func (l *intentLog) logDirty(n *node, add func(*intent.File) error) error {
 		return nil
 	}
 	f := intent.File{
-		Ino: n.ino, Btime: in.Btime.UnixNano(), Mode: in.Mode, Uid: in.Uid, Gid: in.Gid, Timeline: l.o.Intents.Timeline,
+		Ino: n.ino, Btime: in.Btime.UnixNano(), Mode: in.Mode, Uid: in.Uid, Gid: in.Gid,
+		Start: l.o.Intents.Start, Unclosed: !n.isClosedLocked(),
 		Base:  intent.Version{Change: n.committedChange, Content: n.committedContent, Size: n.committedSize},
 		Dirty: intent.Version{Change: in.Change, Content: in.ContentVersion(), Size: in.Size},
 		Atime: intent.TimeOf(in.Atime), Mtime: intent.TimeOf(in.Mtime), TruncateAt: n.truncatedAt(),
@@ -255,8 +266,14 @@ func (f *file) logIfSyncIsLate() (synced func(error)) {
 	if f.cred.Door.Name != "9p" || f.fs.o.Intents == nil {
 		return func(error) {}
 	}
-	c := closedFile{n: f.n, change: f.n.attr().Change}
-	timer := time.AfterFunc(closeSlack, func() { f.fs.writeback.intents.track([]closedFile{c}) })
+	wb := &f.fs.writeback
+	f.n.noteClosed()
+	c, _ := wb.stateAtClose(f.n)
+	timer := time.AfterFunc(wb.o.FlushAge+closeSlack, func() {
+		if c.bytes < wb.o.Intents.Room() { // else it would keep the other files out of the log
+			wb.intents.track([]closedFile{c})
+		}
+	})
 	return func(err error) {
 		if err == nil {
 			timer.Stop()

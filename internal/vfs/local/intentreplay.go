@@ -15,12 +15,13 @@ import (
 type Salvage struct {
 	// Dir is the directory in lost+found.
 	Dir string
-	// RolledBack, if set, reports whether the owner has rolled the store back since a start with that Intents.Timeline. Its writes
+	// RolledBack, if set, reports whether the owner has rolled the store back since a start with that Intents.Start. Its writes
 	// then stay out of their files.
-	RolledBack func(timeline uint64) bool
+	RolledBack func(start uint64) bool
 	// Unfinished, if set, says why Copies lacks files. The log then stays for the next start.
 	Unfinished error
-	// Copies are the files that have been recreated in Dir from logged metadata, by their former numbers.
+	// Copies are the files that have been recreated in Dir from logged metadata, by their former numbers. The replay
+	// removes those that it completes.
 	Copies map[fsapi.Ino]SalvagedFile
 }
 
@@ -63,6 +64,7 @@ func (fs *FS) replayIntents(ctx context.Context) error {
 func (fs *FS) replayTargets(ctx context.Context, f *intent.File) (targets []fsapi.Ino, err error) {
 	if c, ok := fs.o.Intents.Salvage.Copies[f.Ino]; ok && buildsOn(f, &c.Former) {
 		targets = append(targets, c.Ino)
+		delete(fs.o.Intents.Salvage.Copies, f.Ino) // an older log must not overwrite it
 	}
 	stored, inPlace, err := fs.examineLogged(ctx, f)
 	onlyTimes := len(f.Writes) == 0 && f.Base.Content == f.Dirty.Content
@@ -95,11 +97,17 @@ func (fs *FS) examineLogged(ctx context.Context, f *intent.File) (stored, inPlac
 	}
 	var (
 		salvage    = &fs.o.Intents.Salvage
-		rolledBack = salvage.RolledBack != nil && salvage.RolledBack(f.Timeline)
+		rolledBack = salvage.RolledBack != nil && salvage.RolledBack(f.Start)
 		superseded = n.hasUncommittedData() // by a newer log
 		retained   = changed && fs.checkMutable(ctx, n) != nil
 		deleted    = a.Nlink == 0 && len(f.Path) > 0 // maybe because it looked empty
 	)
+	// If another server has served the file since, a half-finished change must not come back, and an equal content version may be
+	// that of a restore.
+	servedSince := fs.o.Intents.Start != f.Start && fs.o.Intents.Start != f.Start+1
+	if servedSince && (f.Unclosed || changed) {
+		return false, false, nil
+	}
 	return false, buildsOn(f, &a) && !superseded && !rolledBack && !retained && !deleted, nil
 }
 
@@ -174,6 +182,9 @@ func (wb *writeback) redirty(n *node, f *intent.File) closedFile {
 	n.in.MarkModified(now)
 	n.in.Size, n.in.Atime, n.in.Mtime, n.in.Ctime = f.Dirty.Size, f.Atime.Time(), f.Mtime.Time(), nextCtime(wb.volume, n.in.Ctime, now)
 	n.in.SetContentVersion(f.Dirty.Content)
+	if !f.Unclosed {
+		n.closedContent = f.Dirty.Content
+	}
 	n.dirtyAttrs |= attrSize | attrAtime | attrMtime | attrCtime
 	n.bumpChangeCounterLocked()
 	wb.queue.pushLocked(n, now)

@@ -70,7 +70,8 @@ type node struct {
 	// These serve the intent log, and are guarded by mu.
 	committedChange  uint64
 	committedContent fsapi.ContentVersion
-	mayBeLogged      bool // it has been closed here without a sync, or has been in the log
+	closedContent    fsapi.ContentVersion // at the last close on this server
+	mayBeLogged      bool                 // it has been closed here without a sync, or has been in the log
 
 	zone atomic.Pointer[dirZone] // cached versioning state of this directory, or of a file's parent; may be nil
 	// versionSeq counts the puts, renames and restores that have made the file a new S3 version (see versionGuard). It
