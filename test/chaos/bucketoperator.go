@@ -104,12 +104,21 @@ func (s *sim) acceptLoss() error {
 	case !errors.Is(err, fsapi.Corrupt):
 		return fmt.Errorf("start with a gap in the journal: %w", err)
 	}
+	o := s.launch()
+	plan, err := recovery.AcceptLoss(s.ctx, teststore.Opener(o), o.Config, recovery.AcceptLossRequest{Machine: o.Machine, DryRun: true}, s.logEvent)
+	if err != nil {
+		return err
+	}
 	err = s.runTool(func(o store.Options) error {
 		_, err := recovery.AcceptLoss(s.ctx, teststore.Opener(o), o.Config, recovery.AcceptLossRequest{Machine: o.Machine}, s.logEvent)
 		return err
 	})
 	if err != nil {
 		return err
+	}
+	if plan.Gap == "" { // nothing was restored, so an undo still takes back the restore before
+		s.logf("the tables have all batches of the object")
+		return inOrder(s.start, s.checkFiles)
 	}
 	s.giveUpUndo()
 	s.operator.undoRestores, s.operator.awayObjects = s.placedContent(), away
