@@ -129,6 +129,9 @@ func tourOf(seed int, kind string) []string {
 		return strings.Fields("put create slow-node put full-nodes read-all")
 	}
 	badDay := map[string]string{small: " record", cloud: " bucket-outage bucket-cap", bucket: " bucket-outage bucket-cap"}[kind]
+	if seed > 16 && slices.Contains(withBucket, kind) { // it waits too long for the seeds of CI
+		badDay += " crash-in-outage"
+	}
 	return strings.Fields([]string{
 		fillVolume + "restart trash-restore",
 		fillVolume + "evacuate replace-drive volume-delete",
