@@ -29,7 +29,7 @@ func (noNodes) Within(*meta.DriveRecord) [redundancy.UnitCount]string {
 // newAlone returns a store without the parts of a cluster.
 func newAlone(cfg config.Config, log *slog.Logger) *store.Store {
 	return store.New(store.Options{
-		Config: cfg, Log: log, RollForward: RollForward, Repaired: func(string) {},
+		Config: cfg, Log: log, RollForward: RollForward, SalvageBatches: SalvageBatches, Repaired: func(string) {},
 		OnOpen: func(context.Context, *local.Options) error { return nil },
 	})
 }

@@ -122,7 +122,7 @@ func (fs *FS) makeConflictCopy(ctx context.Context, ino fsapi.Ino, writes []*pen
 	if err != nil {
 		return err
 	}
-	defer source.Close()
+	defer func() { _ = source.Close() }()
 	a, err := source.Attr(ctx)
 	last := writes[len(writes)-1].version
 	if hasAll := a.ContentVersion() == last.Content && a.Size == last.Size; err != nil || hasAll || a.Nlink == 0 {
@@ -137,7 +137,7 @@ func (fs *FS) makeConflictCopy(ctx context.Context, ino fsapi.Ino, writes []*pen
 	if err != nil {
 		return err
 	}
-	defer f.Close()
+	defer func() { _ = f.Close() }()
 	if err := fs.fillConflictCopy(ctx, f, source, &a, writes); err != nil {
 		_ = f.Truncate(ctx, 0) // or each attempt takes room in the trash
 		_ = fs.Unlink(ctx, fsapi.Root, dir, name)
