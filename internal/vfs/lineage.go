@@ -2,6 +2,7 @@ package vfs
 
 import (
 	"slices"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -34,6 +35,7 @@ type Lineage struct {
 	Base    FileVersion            // the version before the first write
 	Written []fsapi.ContentVersion // after each write
 	Change  uint64                 // the highest change counter that the client has caused
+	Mtime   time.Time              // the last that the client has caused; zero: unknown
 }
 
 // Includes reports whether the file with the attributes a has the content of Base plus none, some or all of the
@@ -42,12 +44,29 @@ func (l *Lineage) Includes(a *fsapi.Attr) bool {
 	if l.Base.Change != 0 && (a.ContentVersion() == l.Base.Content || a.Size == 0 && l.Base.Size == 0) {
 		return true
 	}
-	caused := a.Change <= l.Change
-	// A server that drops a client's staged writes advances the counter, to a value that no write gives it.
-	mayBePartial := caused || a.Change%ChangeCounterStep != 0
+	// A counter that no write gives comes from a partial flush, from dropped staged writes, or from a change of the
+	// attributes or names.
+	if a.Change > l.Change && a.Change%ChangeCounterStep == 0 {
+		return false
+	}
 	return slices.ContainsFunc(l.Written, func(v fsapi.ContentVersion) bool {
-		return caused && a.ContentVersion() == v || mayBePartial && a.HasContent(int64(PartialContentVersion(v, a.Change)))
+		return a.ContentVersion() == v || a.HasContent(int64(PartialContentVersion(v, a.Change))) || l.wasFlushedInPart(a, v)
 	})
+}
+
+// wasFlushedInPart reports whether a has a partial version of v, whose counter a later chmod or rename has hidden. Many versions
+// fit that, so the file must also have the mtime that such a flush stores.
+func (l *Lineage) wasFlushedInPart(a *fsapi.Attr, v fsapi.ContentVersion) bool {
+	const (
+		maxLateFlushes = 256     // after the last write
+		epochUnit      = 1 << 24 // at each start, counters continue from a multiple of it
+	)
+	if !v.WrittenAt(a.Mtime) && (v != l.Written[len(l.Written)-1] || !a.Mtime.Equal(l.Mtime)) {
+		return false
+	}
+	sinceStart := l.Change % epochUnit
+	counter := (a.ContentVersion() - PartialContentVersion(v, l.Change-sinceStart)) % (1 << 31)
+	return uint64(counter) <= sinceStart+maxLateFlushes
 }
 
 // WentBack reports whether the file is older than Base: the server has lost content that the writes build on.

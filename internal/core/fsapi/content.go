@@ -25,6 +25,11 @@ const (
 // ContentVersion returns the version of a regular file's content.
 func (a *Attr) ContentVersion() ContentVersion { return ContentVersion(a.ContentStamp() & versionMask) }
 
+// WrittenAt reports whether a write at the time t may have given a file the version v.
+func (v ContentVersion) WrittenAt(t time.Time) bool {
+	return (v-ContentVersion(t.UnixNano()))&versionMask <= clockLag
+}
+
 // ContentStamp returns a number whose low bits are the ContentVersion. Unless the modification time was set
 // explicitly, it is that time in Unix nanoseconds, or slightly more.
 func (a *Attr) ContentStamp() int64 { return a.Mtime.UnixNano() + int64(a.Skew>>1) }

@@ -87,7 +87,7 @@ func (d *delivery) judge(a *fsapi.Attr) (verdict, error) {
 		same, err = d.agreesWith(a) // later writes, such as one whose reply was lost, have continued the file
 	case d.begun || d.Unfinished || d.Lineage.Base.Change < a.Change && a.Change <= d.Lineage.Change:
 		// The apparent conflict may be a part of this entry's own writes, left by an interrupted reclaim or a
-		// partial flush. Lineage.Includes does not recognize such a flush if the attributes were changed after it.
+		// partial flush whose version Lineage cannot know.
 		ours, err = d.isPartlyAppliedTo(a)
 	}
 	isBase := a.ContentVersion() == d.Lineage.Base.Content

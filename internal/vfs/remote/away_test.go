@@ -38,6 +38,7 @@ type laptop struct {
 	// allowance, if positive, is how many bytes it can send before it is out.
 	allowance atomic.Int64
 	cutAfter  atomic.Int64 // like allowance, but it only loses one connection
+	onSend    atomic.Pointer[func([]byte)]
 	revoked   atomic.Bool
 	hasLost   bool
 	// These are of the next boot.
@@ -57,6 +58,9 @@ type lossy struct {
 }
 
 func (c lossy) Write(p []byte) (int, error) {
+	if fn := c.l.onSend.Load(); fn != nil {
+		(*fn)(p)
+	}
 	if c.l.allowance.Load() > 0 && c.l.allowance.Add(-int64(len(p))) <= 0 {
 		c.l.out.Store(true)
 		c.l.cut()
@@ -186,9 +190,13 @@ func (r *rig) cat(fs vfs.FS, at string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	var text strings.Builder
 	buf := make([]byte, 4<<20)
-	n, err := f.ReadAt(r.Context(), buf, 0)
-	return string(buf[:n]), errors.Join(err, f.Close())
+	for n := len(buf); n == len(buf) && err == nil; {
+		n, err = f.ReadAt(r.Context(), buf, int64(text.Len()))
+		text.Write(buf[:n])
+	}
+	return text.String(), errors.Join(err, f.Close())
 }
 
 var conflictMark = regexp.MustCompile(`\(conflict laptop [0-9-]{10} [0-9]{4}`)

@@ -43,6 +43,8 @@ type rig struct {
 	outages  *local.Outages
 	log      *slog.Logger  // of the next server; nil: none
 	flushAge time.Duration // of the next server; 0: the default
+	// segmentBytes is local.Options.SegmentBytes of the next server.
+	segmentBytes int64
 	// freeSpace is local.Options.FreeSpace of the next server.
 	freeSpace func(context.Context, []policy.Copy) (local.FreeSpace, error)
 	// through, if set, changes the volume as the sessions of the next server get it.
@@ -114,7 +116,7 @@ func (r *rig) start() {
 	r.ok(err)
 	var srv *session.Server
 	local, err := local.New(local.Options{
-		Outages: r.outages, FreeSpace: r.freeSpace, FlushAge: r.flushAge,
+		Outages: r.outages, FreeSpace: r.freeSpace, FlushAge: r.flushAge, SegmentBytes: r.segmentBytes,
 		Meta: r.meta, Blob: local.AdaptBlobStore(r.blob), Volume: r.vol.ID, StartInGrace: len(there) > 0,
 		OnLockConflict: func(o vfs.LockOwner, ino fsapi.Ino) { srv.NoteLockContention(o, ino) },
 		StoreStaged:    r.node.Store(r.blob), Locate: relaytest.Locate(r.blob),

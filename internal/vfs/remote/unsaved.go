@@ -147,6 +147,9 @@ func (u *UnsavedInode) addWrite(k *pendingWrite) {
 	} else {
 		u.Set.Atime, u.Set.Mtime = cmp.Or(k.set.Atime, u.Set.Atime), cmp.Or(k.set.Mtime, u.Set.Mtime)
 	}
+	if u.Set.Mtime != nil {
+		u.Lineage.Mtime = *u.Set.Mtime
+	}
 	if v := k.version; v.Change != 0 {
 		u.Lineage.Written, u.Lineage.Change = append(u.Lineage.Written, v.Content), max(u.Lineage.Change, v.Change)
 	}
