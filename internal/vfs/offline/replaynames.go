@@ -2,6 +2,7 @@ package offline
 
 import (
 	"errors"
+	"path"
 	"slices"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -30,12 +31,24 @@ func (d *delivery) unlink() error {
 	if at == nil {
 		return err
 	}
-	if a := d.existing; a.Type == fsapi.TypeRegular && a.Nlink == 1 && a.Size > 0 && !d.Lineage.Includes(a) {
-		d.drop("was not removed: it was changed on the server meanwhile")
-		return nil
+	a, op := d.existing, vfs.Op{Kind: vfs.OpRemove, IfIno: d.Ino}
+	if a.Type == fsapi.TypeRegular && a.Nlink == 1 {
+		if a.Size > 0 && !d.Lineage.Includes(a) {
+			d.drop("was not removed: it was changed on the server meanwhile")
+			return nil
+		}
+		op.IfChange = a.Change // the call may wait out another outage
 	}
-	d.lacksWrites = d.lacksWrites || d.existing.Nlink == 1 && d.changesContent()
-	return d.session.Unlink(d.ctx, d.cred, at.Dir, at.Name)
+	d.lacksWrites = d.lacksWrites || a.Nlink == 1 && d.changesContent()
+	dir, err := vfs.PathOf(d.ctx, d.session, at.Dir)
+	if err == nil {
+		op.Path = path.Join(dir, at.Name)
+		_, err = d.session.Batch(d.ctx, d.cred, []vfs.Op{op})
+	}
+	if errors.Is(err, fsapi.Precondition) || gone(err) {
+		return d.errChanged()
+	}
+	return err
 }
 
 func (d *delivery) removeDirIfEmpty() (done bool, err error) {

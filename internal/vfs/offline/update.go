@@ -12,8 +12,9 @@ import (
 // for its open handles and hard links.
 //
 // Bytes that replace old content are first made durable in a temporary file, and then cloned into the file, which takes
-// one transaction for each range. If the quota or the directory allows no such file, they are written directly, after a
-// check that they fit. updateplan.go recognizes what an interruption leaves.
+// one transaction for each range. So are those that take several writes, during which another client may save the file. If the
+// quota or the directory allows no such file, they are written directly, after a check that they fit. updateplan.go recognizes
+// what an interruption leaves.
 
 // errNeedsTurn postpones an update until no other delivery can take the space that it relies on.
 var errNeedsTurn = errors.New("the update must run alone")
@@ -21,7 +22,7 @@ var errNeedsTurn = errors.New("the update must run alone")
 // update carries out a plan, and makes the content durable.
 func (d *delivery) update(p *updatePlan) error {
 	d.onUpdate(d.entry, p.record, false)
-	if !p.destroys() {
+	if !p.destroys() && totalBytes(p.missing) <= copyBuffer {
 		return d.applyPlan(p, nil)
 	}
 	err := d.updateFromTemp(p)
@@ -32,7 +33,26 @@ func (d *delivery) update(p *updatePlan) error {
 	if !d.alone {
 		return errNeedsTurn
 	}
-	return d.applyPlan(p, nil)
+	if err := d.applyPlan(p, nil); err != nil {
+		return err
+	}
+	return d.checkApplied()
+}
+
+// checkApplied keeps the entry if another client has overwritten a part of it while it was sent.
+func (d *delivery) checkApplied() error {
+	a, err := d.session.Getattr(d.ctx, d.Ino)
+	if err != nil {
+		return err
+	}
+	same, err := d.agreesWith(&a)
+	switch {
+	case isRefusal(err): // the writer may not read the file
+		return nil
+	case err == nil && (!same || a.Size < d.Size):
+		return d.errChanged()
+	}
+	return err
 }
 
 // isResumedAfterCrash reports whether the update is worth a save of the journal. A single write is all or nothing.
@@ -89,7 +109,7 @@ func (d *delivery) applyPlan(p *updatePlan, temp vfs.File) error {
 	if now := openAttr(f); !vfs.SameContent(&now, d.existing) {
 		return d.errChanged()
 	}
-	if p.destroys() {
+	if p.destroys() || temp != nil {
 		if err := d.checkRoom(p, f, temp != nil); err != nil {
 			return err
 		}
@@ -111,7 +131,7 @@ func (d *delivery) applyPlan(p *updatePlan, temp vfs.File) error {
 			return err
 		}
 	}
-	if d.existing.Size == 0 {
+	if d.existing.Size == 0 && temp == nil {
 		return d.session.Unsaved.SyncInode(d.ctx, d.Ino)
 	}
 	return f.Sync(d.ctx, false) // this also covers clones, and what an earlier session has written

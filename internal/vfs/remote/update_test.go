@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -251,4 +252,64 @@ func TestCopyInFlightEndsWithSession(t *testing.T) {
 		l.fails("the copy", <-copied, fsapi.Lost)
 		l.has(map[string]string{"/from": "source", "/to": "theirs", "/unsent": "mine"})
 	})
+}
+
+// A replay over a slow line takes minutes, in which another client may save the incomplete file.
+func TestSaveDuringLongReplay(t *testing.T) {
+	t.Parallel()
+	mine := strings.Repeat("mine", 700_000)
+	for _, mayStage := range []bool{true, false} {
+		withHardMount(t, fmt.Sprint("staged=", mayStage), neverWriteBack, func(l *laptop) {
+			ctx := l.Context()
+			l.strand(edit{"", mine, 0, map[int64]string{0: mine}}, mayStage)
+			var sent atomic.Int64
+			var once sync.Once
+			l.onSend.Store(new(func(p []byte) {
+				if sent.Add(int64(len(p))) > 2<<20 {
+					once.Do(func() {
+						l.ok(failure(l.local.Setattr(ctx, fsapi.Root, fsapi.RootIno, vfs.SetAttr{Mode: new(uint32(0o777))})))
+						l.save(l.local, "/f", "theirs")
+					})
+				}
+			}))
+			l.comeHome()
+			theirs := "theirs"
+			if !mayStage { // as with any two writers at a time
+				theirs, _ = l.cat(l.local, "/f")
+			}
+			l.has(map[string]string{"/f": theirs, "/f (conflict)": mine})
+		})
+	}
+}
+
+// Another client saves the file before each message of the replay in turn.
+func TestLateRemovalSparesSave(t *testing.T) {
+	t.Parallel()
+	for nth, reached := int64(1), true; reached; nth++ {
+		reached = false
+		withHardMount(t, fmt.Sprint(nth), nil, func(l *laptop) {
+			ctx, dir := l.Context(), l.mkdir(l.FS, fsapi.RootIno, "d")
+			l.save(l.FS, "/d/f", "mine")
+			l.ok(l.Commit(ctx))
+			l.ok(l.Unlink(ctx, mounted, dir, "f"))
+			l.disconnect()
+			l.loseSession()
+			l.has(map[string]string{"/d/f": "mine"})
+			var sent atomic.Int64
+			l.onSend.Store(new(func([]byte) {
+				if sent.Add(1) == nth {
+					l.save(l.local, "/d/f", "theirs")
+				}
+			}))
+			l.comeHome()
+			l.onSend.Store(nil)
+			synctest.Wait()
+			want := map[string]string{}
+			if reached = sent.Load() >= nth; reached {
+				want["/d/f"] = "theirs"
+			}
+			l.has(want)
+			l.hasLost = len(l.Status().Lost) > 0 // the removal
+		})
+	}
 }
