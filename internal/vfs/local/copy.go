@@ -113,6 +113,12 @@ func (f *file) cloneExtents(ctx context.Context, s *cloneSource, off, dstOff, le
 	}
 	unlock := lockCopy(s.n, f.n)
 	defer unlock()
+	if s.n != nil { // a range that was truncated while this call waited would become zeros
+		length = min(length, s.n.attr().Size-off)
+	}
+	if err := f.checkUsable(vfs.OpenWrite); err != nil || length <= 0 {
+		return 0, err
+	}
 	if err := cmp.Or(f.version.check(fs.ctx, fs, &f.cred, f.n), fs.checkContentChange(fs.ctx, &f.cred, f.n, diskWrite), fs.syncOtherSessionLocked(ctx, f.n, f.cred.Call.Session)); err != nil {
 		return 0, err
 	}
