@@ -6,6 +6,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/drive/device"
 	"github.com/strakefs/strake/internal/backend/intent"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/clock"
@@ -25,6 +26,8 @@ type intentState struct {
 	found   bool            // the log was not empty at the start
 	start   uint64          // local.Intents.Start
 	copies  SalvagedFiles
+	// volatile means that the store would survive a reboot, but not the log.
+	volatile bool
 }
 
 // redoBatches gives a shared engine the batches that an earlier process could not upload.
@@ -96,6 +99,9 @@ func (n *Store) openVolumesWithIntents(ctx context.Context, mode datadir.Mode) e
 		return err
 	}
 	n.intents.disk, n.intents.found = datadir.NewGauge(n.FS, n.Dir.Path), dir.HasFiles()
+	if n.intents.volatile = n.intents.batches != nil && device.InMemory(n.Dir.Path); n.intents.volatile {
+		n.Log.Warn("the data directory is in memory, so each close on the server's mounts waits until the file is stored: put it on a disk", "dir", n.Dir.Path)
+	}
 	salvaged, err := n.prepareSalvage(ctx, dir)
 	if err != nil {
 		return err
@@ -148,7 +154,9 @@ func (n *Store) intentsOf(id fsapi.VolumeID) *local.Intents {
 		}
 		return max(c.Avail-c.Floor(), 0) / 4 // a log exists twice while it is replaced, and other policies need room too
 	}
-	return &local.Intents{Log: n.IntentLog().Volume(id), Room: room, SaveMetadata: n.saveMetadata, Start: n.intents.start, Salvage: salvage}
+	return &local.Intents{
+		Log: n.IntentLog().Volume(id), Room: room, Volatile: n.intents.volatile, SaveMetadata: n.saveMetadata, Start: n.intents.start, Salvage: salvage,
+	}
 }
 
 // SalvageDir returns the directory in lost+found to which this start has put files from the intent log, if there were any.

@@ -100,6 +100,16 @@ func (v *Volume) Replace(fill func(add func(*File) error) error) error {
 	})
 }
 
+// Append is Replace that keeps the files of the present log, which must exist. fill must add only other files.
+func (v *Volume) Append(fill func(add func(*File) error) error) error {
+	return v.Replace(func(add func(*File) error) error {
+		if err := v.dir.read(v.name, func(r io.Reader) error { return decodeFiles(r, add) }); err != nil {
+			return err
+		}
+		return fill(add)
+	})
+}
+
 // Clear durably deletes what Replace has written.
 func (v *Volume) Clear() error { return v.dir.remove(v.name) }
 

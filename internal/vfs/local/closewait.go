@@ -103,7 +103,7 @@ func (wb *writeback) chooseCloseStep(w *closeWindow, c closedFile, pol *effectiv
 	if c.n.awaitsRetry() { // the next attempt may be half a minute away
 		return closeAfterSync
 	}
-	if wb.o.Intents != nil && !c.n.allowLogging() {
+	if wb.o.Intents != nil && (!c.n.allowLogging() || wb.o.Intents.Volatile) {
 		return closeAfterSync
 	}
 	journalBytes := int64(maxJournaledBytes)

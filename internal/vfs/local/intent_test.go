@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -24,7 +25,9 @@ type intentRig struct {
 	disk       *osfstest.Mem
 	room       int64
 	rolledBack bool
+	volatile   bool
 	start      uint64
+	noQuorum   atomic.Bool
 }
 
 // runIntentTest passes fn a rig whose drive has just worked.
@@ -58,10 +61,17 @@ func (r *intentRig) restartWith(disk *osfstest.Mem) {
 	r.open(func(o *local.Options) {
 		o.Blob, o.FlushAge, o.Outages = segmentHookBlob{o.Blob, r.closeRig}, time.Second, &r.outages
 		o.Intents = &local.Intents{
-			Log: dir.Volume(r.vol.ID), Room: func() int64 { return r.room }, SaveMetadata: func(context.Context) error { return nil },
+			Log: dir.Volume(r.vol.ID), Room: func() int64 { return r.room }, SaveMetadata: r.saveMetadata, Volatile: r.volatile,
 			Start: r.start, Salvage: local.Salvage{Dir: "unsaved", RolledBack: func(uint64) bool { return r.rolledBack }},
 		}
 	})
+}
+
+func (r *intentRig) saveMetadata(context.Context) error {
+	if r.noQuorum.Load() {
+		return fsapi.TimedOut
+	}
+	return nil
 }
 
 // save writes and closes a file, which may exist.
@@ -135,6 +145,20 @@ func TestClosedFilesSurviveCrashInOutage(t *testing.T) {
 			}
 		})
 	}
+	runIntentTest(t, "the metadata fails too", func(r *intentRig) {
+		r.unplugDrive()
+		r.save("first", data, 0, 0)
+		r.ok(r.fs.LogDirtyFiles(r.ctx))
+		r.save("second", data[1:], 0, 0)
+		r.noQuorum.Store(true)
+		time.Sleep(time.Second) // a log that exists is updated once a second
+		disk := r.imageSoon()
+		r.noQuorum.Store(false)
+		r.restartWith(disk)
+		r.endOutage()
+		r.wantsFile("first", data)
+		r.wantsFile("second", data[1:])
+	})
 	runIntentTest(t, "9P", func(r *intentRig) {
 		r.onSegment.Store(new(func(int64) error { return fsapi.NoSpace }))
 		_, f, err := r.fs.Create(r.ctx, &fsapi.Cred{Door: fsapi.ParseDoor("9p")}, fsapi.RootIno, "new", vfs.NewNode{Mode: 0o644}, rw)
@@ -226,6 +250,15 @@ func TestOutdatedIntentLog(t *testing.T) {
 }
 
 func TestCloseWaitsWithoutRoomForIntents(t *testing.T) {
+	runIntentTest(t, "tmpfs", func(r *intentRig) {
+		r.volatile = true
+		r.restartWith(r.disk)
+		r.move(1, 2<<20, 0)
+		r.unplugDrive()
+		if closed := r.move(5, 2<<20, 0); len(closed) != 0 {
+			r.Errorf("%d files were closed", len(closed))
+		}
+	})
 	runIntentTest(t, "room for two", func(r *intentRig) {
 		r.room = 5 << 20
 		r.unplugDrive()

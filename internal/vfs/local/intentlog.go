@@ -25,6 +25,8 @@ type Intents struct {
 	Log *intent.Volume
 	// Room returns how many bytes of closed files the log's disk can take. It must be fast.
 	Room func() int64
+	// Volatile means that a reboot empties the log, so no close relies on it.
+	Volatile bool
 	// SaveMetadata returns when the committed transactions survive a crash of this machine, even if their bucket is unreachable.
 	SaveMetadata func(context.Context) error
 	// Start is the meta.Start.Number of this start.
@@ -41,7 +43,7 @@ type intentLog struct {
 	mu       sync.Mutex           // held during I/O
 	files    map[*node]loggedFile // guarded by mu
 	outdated bool                 // the log on the disk differs from files; guarded by mu
-	exists   bool                 // there is a log on the disk; guarded by mu
+	onDisk   map[fsapi.Ino]bool   // the files of the log on the disk; guarded by mu
 	watched  bool                 // watch is running; guarded by mu
 }
 
@@ -139,7 +141,8 @@ func (l *intentLog) update(ctx context.Context) error {
 // saveMetadataTimeout bounds the wait for metadata whose disk hangs, or whose voters are gone.
 const saveMetadataTimeout = 10 * time.Second
 
-// rewriteLocked replaces the log. What has left memory is in the metadata, so the old log stays until that is saved. REQUIRES l.mu.
+// rewriteLocked replaces the log. What has left memory is in the metadata, so until that is saved, the old log only
+// gains the files that it lacks. Even without their metadata, they can go to lost+found. REQUIRES l.mu.
 func (l *intentLog) rewriteLocked(ctx context.Context) error {
 	o := l.o.Intents
 	saveMetadata := func() error {
@@ -151,23 +154,42 @@ func (l *intentLog) rewriteLocked(ctx context.Context) error {
 		if err := saveMetadata(); err != nil {
 			return err
 		}
-		l.exists = false
+		l.onDisk = nil
 		return o.Log.Clear()
 	}
 	var saveErr error
+	written := map[fsapi.Ino]bool{}
 	err := o.Log.Replace(func(add func(*intent.File) error) error {
-		for n := range l.files {
-			if err := l.logDirty(n, add); err != nil {
-				return err
-			}
+		if err := l.logOthersLocked(written, add); err != nil {
+			return err
 		}
-		if saveErr = saveMetadata(); saveErr != nil && l.exists {
+		if saveErr = saveMetadata(); len(l.onDisk) > 0 {
 			return saveErr
 		}
-		return nil // even without their metadata, the files can go to lost+found
+		return nil
 	})
-	l.exists = l.exists || err == nil
+	isNew := func(ino fsapi.Ino) bool { return !l.onDisk[ino] }
+	if saveErr != nil && len(l.onDisk) > 0 && slices.ContainsFunc(slices.Collect(maps.Keys(written)), isNew) {
+		written = maps.Clone(l.onDisk)
+		err = o.Log.Append(func(add func(*intent.File) error) error { return l.logOthersLocked(written, add) })
+	}
+	if err == nil {
+		l.onDisk = written
+	}
 	return cmp.Or(err, saveErr)
+}
+
+// logOthersLocked passes add the tracked files that are not in written, and enters them there. REQUIRES l.mu.
+func (l *intentLog) logOthersLocked(written map[fsapi.Ino]bool, add func(*intent.File) error) error {
+	for n := range l.files {
+		if written[n.ino] {
+			continue
+		}
+		if err := l.logDirty(n, func(f *intent.File) error { written[f.Ino] = true; return add(f) }); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // cachedPath returns intent.File.Path from the inode cache alone.

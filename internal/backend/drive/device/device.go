@@ -66,6 +66,12 @@ func Recent(path string) (fs, disk string) {
 	return p.FS, p.Disk
 }
 
+// InMemory reports whether a directory is on a file system that a reboot empties.
+func InMemory(path string) bool {
+	on := mountOf(system.mounts(), resolve(path))
+	return on != nil && on.inMemory()
+}
+
 // Missing returns the mount point in fstab(5) that contains path but has nothing mounted, or "" if there is
 // none. Data written there would end up on the parent directory's disk.
 func Missing(path string) string { return system.missing(path) }
