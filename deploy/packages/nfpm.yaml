@@ -18,6 +18,8 @@ description: |
   This package has the server, which systemd starts, and the commands.
 contents:
   - {src: "${ROOT}/usr", dst: /usr, type: tree, expand: true}
+  # Without its helper, umount(8) neither waits for unsent files nor reports lost ones.
+  - {src: ../bin/strake, dst: /usr/sbin/umount.fuse.strake, type: symlink}
   - {src: strake.toml, dst: /etc/strake/strake.toml, type: config|noreplace, file_info: {mode: 0644}}
 scripts: {postinstall: postinstall, preremove: preremove, postremove: postremove}
 overrides:

@@ -49,6 +49,9 @@ func TestPackages(t *testing.T) {
 				t.Errorf("there is no %s", f)
 			}
 		}
+		if !strings.Contains(list, " ./usr/sbin/umount.fuse.strake -> ../bin/strake\n") {
+			t.Error("there is no helper for umount")
+		}
 		if got := run(t, "dpkg-deb", "-f", made+".deb", "Version"); got != "1.2.3-1\n" {
 			t.Errorf("its version is %s", got)
 		}
