@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/shell"
+	"github.com/strakefs/strake/internal/door/fuse"
 	"github.com/strakefs/strake/internal/door/fuse/mounts"
 	"github.com/strakefs/strake/internal/door/localmount"
 	"github.com/strakefs/strake/internal/store"
@@ -22,7 +23,7 @@ import (
 func (s *server) newMounts() *mounts.Table {
 	o := mounts.Options{
 		Config: s.cfg, DataDir: s.store.Dir.Path, Log: s.log, Volume: s.localVolume, Watched: s.store.Trace.Hub().HasObservers,
-		Restarting: s.store.Drives.Guard.Restarting, Failover: s.term != nil, SkipConfigured: s.awaitsVoters(),
+		Restarting: s.store.Drives.Guard.Restarting, Failover: s.term != nil, SkipConfigured: s.awaitsVoters(), Losses: s.lossRecord,
 	}
 	if s.store.Follower != nil {
 		o.FollowTimeout = store.FollowTimeout
@@ -37,6 +38,15 @@ func (s *server) localVolume(name string) (vfs.FS, string, error) {
 			r.Record().Group, name, shell.Inline("strake mount DIR --volume %s", name))
 	}
 	return s.store.Volumes.Volume(name)
+}
+
+// lossRecord implements mounts.Options.Losses.
+func (s *server) lossRecord(name string) (fuse.LossRecord, error) {
+	v, err := s.store.Volumes.Get(name)
+	if err != nil {
+		return nil, err
+	}
+	return v.Local, nil
 }
 
 // writeBackMounts implements local.Options.BeforeSnapshot. A snapshot without some pages is like the state after a

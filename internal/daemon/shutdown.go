@@ -190,7 +190,7 @@ func (s *server) shutdown(exiting bool) error {
 	if u := s.unsaved(); u.LostFiles > 0 {
 		s.log.Error(u.Losses())
 		if exiting && u.NewLoss {
-			errs = append(errs, fsapi.Errorf(fsapi.Lost, "%s: unless that client returns, write them again", u.Losses()))
+			errs = append(errs, fsapi.Errorf(fsapi.Lost, "%s: unless their client returns with them, write them again", u.Losses()))
 		}
 	}
 	errs = append(errs, s.stack.close(context.Background()))

@@ -63,6 +63,14 @@ func (r *rig) run(args ...string) string {
 	return string(out)
 }
 
+// try is run for a command that may fail. It also returns what that prints as errors.
+func (r *rig) try(args ...string) (string, error) {
+	c := exec.Command(r.strake, args...)
+	c.Env = append(os.Environ(), "STRAKE_DATA="+r.data)
+	out, err := c.CombinedOutput()
+	return string(out), err
+}
+
 // rest makes a request about a file, and returns the body of the answer.
 func (r *rig) rest(t *testing.T, method, name, body string) string {
 	t.Helper()

@@ -112,7 +112,6 @@ type remoteMount struct {
 	ended      chan struct{}
 	err        error                 // of the unmount; valid once ended is closed
 	final      atomic.Pointer[State] // set once the session is closed
-	lost       atomic.Pointer[error] // the first loss that a barrier has reported
 	replies    sync.WaitGroup        // to clients of the control socket
 }
 
@@ -245,6 +244,7 @@ func (m *remoteMount) sessionOptions(readOnly bool) remote.Options {
 // attach delivers the orphans, and has the kernel mount the session.
 func (m *remoteMount) attach(ctx context.Context, local *localmount.Options) (err error) {
 	local.FS, local.Log, local.Shared = mountedFS{m.fs}, m.log, true
+	local.Losses = mountedFS{m.fs}
 	if local.Name == "" { // else fsname is among the options
 		local.Name = m.o.Server
 		if volume := cmp.Or(m.o.Volume, m.fs.Volume()); volume != "" { // unknown without the server

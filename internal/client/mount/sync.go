@@ -2,7 +2,6 @@ package mount
 
 import (
 	"context"
-	"errors"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs/offline"
@@ -22,15 +21,19 @@ func (fs mountedFS) Syncfs(ctx context.Context) error {
 	return fs.FS.Syncfs(ctx)
 }
 
+// CheckIntact implements fuse.LossRecord.
+func (fs mountedFS) CheckIntact(ctx context.Context) error {
+	if ctx.Value(onlyPagesKey{}) != nil { // Commit reports the loss, after it has saved the other files
+		return nil
+	}
+	return fs.CheckPages()
+}
+
 // barrier writes the kernel's pages back, and makes all changes of the mount durable. The session must be open. It
 // ends with Commit instead of Syncfs, which would need the server even if everything is saved, and would consume the
 // error that a program's fsync must get.
 func (m *remoteMount) barrier(ctx context.Context) error {
-	err := m.server.Sync(context.WithValue(ctx, onlyPagesKey{}, true))
-	if errors.Is(err, fsapi.Lost) && ctx.Err() == nil { // lost pages are reported once, perhaps only to 'strake status'
-		m.lost.CompareAndSwap(nil, &err)
-	}
-	if err != nil {
+	if err := m.server.Sync(context.WithValue(ctx, onlyPagesKey{}, true)); err != nil {
 		return err
 	}
 	if err := m.fs.Commit(ctx); err != nil {

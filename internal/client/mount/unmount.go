@@ -96,9 +96,6 @@ func (m *remoteMount) detachAndClose(waiting context.Context) error {
 	})()
 	orphansErr := m.orphans.flush(waiting)
 	closeErr := m.fs.Close(saving)
-	if lost := m.lost.Load(); lost != nil && closeErr == nil {
-		closeErr = *lost
-	}
 	return errors.Join(unmountErr, closeErr, orphansErr)
 }
 

@@ -8,6 +8,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -17,8 +18,8 @@ import (
 )
 
 // Sync is the mount's barrier (D33). It writes back the kernel's dirty and mapped pages, and then calls
-// vfs.FS.Syncfs. It waits out an outage until ctx ends. It returns fsapi.Lost, once, if the FS has refused pages
-// since the last call. It may be called after the mount has ended.
+// vfs.FS.Syncfs. It waits out an outage until ctx ends. It returns fsapi.Lost while Options.Losses does.
+// It may be called after the mount has ended.
 func (s *Server) Sync(ctx context.Context) error { return s.r.barrier(ctx) }
 
 // WriteBack passes the kernel's dirty and mapped pages to the FS, without making them durable. It returns
@@ -38,7 +39,22 @@ func (r *raw) barrier(ctx context.Context) error {
 	if err := r.syncVolume(ctx); err != nil {
 		return err
 	}
-	return r.lost.take()
+	if err := r.lost.take(); err != nil || r.o.Losses == nil {
+		return err
+	}
+	return r.o.Losses.CheckIntact(ctx)
+}
+
+// untoldLoss keeps an error that had no caller to go to, for the next barrier or the unmount. It is safe for concurrent use.
+type untoldLoss struct{ latest atomic.Pointer[error] }
+
+func (l *untoldLoss) keep(err error) { l.latest.Store(&err) }
+
+func (l *untoldLoss) take() error {
+	if err := l.latest.Swap(nil); err != nil {
+		return *err
+	}
+	return nil
 }
 
 func (r *raw) syncForMachine(ctx context.Context) error {

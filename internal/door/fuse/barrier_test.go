@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 	"unsafe"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -142,20 +144,44 @@ func TestBarrierKeepsTheCache(t *testing.T) {
 	}
 }
 
+// lostBytes is a LossRecord that counts.
+type lostBytes struct{ atomic.Int64 }
+
+func (l *lostBytes) RecordLoss(_ fsapi.Ino, _, n int64, _ error) { l.Add(n) }
+
+func (l *lostBytes) CheckIntact(context.Context) error {
+	if l.Load() > 0 {
+		return fsapi.Lost
+	}
+	return nil
+}
+
 func TestBarrierReportsRefusedPages(t *testing.T) {
 	fs := newWatchedFS()
 	fs.onWrite = func(context.Context) error { return fsapi.Errorf(fsapi.NoSpace, "full") }
-	s := mountFS(t, fs, nil)
+	var lost lostBytes
+	s := mountFS(t, fs, func(o *Options) { o.Losses = &lost })
 	startMapper(t, s.Dir()+"/f")
-	must(t, os.WriteFile(s.Dir()+"/good", nil, 0o600))
-	must(t, s.SyncForMachine(t.Context())) // it must not consume the error
-	if err := os.Rename(s.Dir()+"/f", s.Dir()+"/good"); !errors.Is(err, unix.ENOSPC) {
-		t.Errorf("a rename over a good file: %v", err)
+	must(t, s.SyncForMachine(t.Context()))
+	for range 2 {
+		if err := s.Sync(t.Context()); !errors.Is(err, fsapi.Lost) {
+			t.Errorf("Sync: %v", err)
+		}
 	}
-	if err := s.Sync(t.Context()); !errors.Is(err, fsapi.Lost) {
-		t.Errorf("Sync: %v", err)
+	if n := lost.Swap(0); n < mappedBytes {
+		t.Errorf("%d of %d bytes are on record", n, mappedBytes)
 	}
 	must(t, s.Sync(t.Context()))
+}
+
+func TestMachineSyncLeavesAStuckBarrier(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		err := serveMachineSync(func(context.Context) error { <-t.Context().Done(); return nil })
+		if took := time.Since(began); !errors.Is(err, fsapi.TimedOut) || took != machineSyncTimeout {
+			t.Errorf("after %v: %v", took, err)
+		}
+	})
 }
 
 // losingFS reports a loss at its first Syncfs.

@@ -76,7 +76,6 @@ func (r *raw) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.S
 		r.noteOpened(handle)
 	}
 	if truncates {
-		r.lost.takeFile(handle.ino) // the damaged content is gone
 		err = r.afterWrite(h, handle, in.Mode&fuse.OPEN_KILL_SUIDGID != 0)
 	}
 	if stale {
@@ -238,8 +237,8 @@ func (r *raw) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint
 	defer ctx.end()
 	n, err := file.WriteAt(ctx, data, int64(in.Offset))
 	err = cmp.Or(err, r.afterWrite(&in.InHeader, f, in.WriteFlags&fuse.WRITE_KILL_SUIDGID != 0))
-	if cached && err != nil {
-		r.noteLostPages(f.ino, errno(err))
+	if cached && err != nil && n < len(data) && r.o.Losses != nil {
+		r.o.Losses.RecordLoss(f.ino, int64(in.Offset)+int64(n), int64(len(data)-n), err)
 	}
 	if n < len(data) { // the kernel's pages have bytes that the file does not
 		r.inval.changed(fsapi.Change{Kind: fsapi.ChangeContent, Ino: f.ino, Off: int64(in.Offset), Len: int64(len(data))})
@@ -370,7 +369,7 @@ func (r *raw) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 		return st
 	}
 	f.pageErrno.Store(0) // an earlier fsync has reported it, and the program has gone on
-	return r.lost.takeFile(f.ino)
+	return fuse.OK
 }
 
 // Release implements fuse.RawFileSystem.

@@ -89,9 +89,6 @@ func (r *raw) Rename(cancel <-chan struct{}, in *fuse.RenameIn, from, to string)
 	h, toDir := &in.InHeader, fsapi.Ino(in.Newdir)
 	ctx := killable(r, cancel, h)
 	defer ctx.end()
-	if st := r.checkReplacement(ctx, r.creds.of(h), entry{ino(h), from}, entry{toDir, to}); !st.Ok() {
-		return st
-	}
 	r.inval.history.noteName(toDir, to)
 	err := r.fs.Rename(ctx, r.creds.of(h), ino(h), from, toDir, to, flags)
 	if err == nil {

@@ -2,6 +2,7 @@ package fuse
 
 import (
 	"cmp"
+	"context"
 	"log/slog"
 	"math/bits"
 	"path/filepath"
@@ -11,6 +12,16 @@ import (
 	"github.com/strakefs/strake/internal/core/memory"
 	"github.com/strakefs/strake/internal/vfs"
 )
+
+// LossRecord is the lasting record of losses of an FS (D33). The kernel drops cached pages that the FS refuses, and their
+// writer may never see the error. The methods are safe for concurrent use.
+type LossRecord interface {
+	// RecordLoss notes that an open file lacks n bytes at off, until they are written again, truncated or deleted. The
+	// kernel's write-back waits for it, so it must not wait for a server or a drive.
+	RecordLoss(ino fsapi.Ino, off, n int64, cause error)
+	// CheckIntact returns fsapi.Lost, with some paths, while losses are on record.
+	CheckIntact(ctx context.Context) error
+}
 
 // Options configure Mount. FS and Dir are required. Other fields take their default if they are zero.
 type Options struct {
@@ -57,6 +68,8 @@ type Options struct {
 	// AwaitPages reports whether Unmount must wait without limit for dirty pages that the FS cannot accept yet. It may
 	// be nil.
 	AwaitPages func() bool
+	// Losses gets the cached pages that FS refuses. If it is nil, only the kernel reports them.
+	Losses LossRecord
 	// SyncHooked means that HookSync serves sync(2). The mount then does not ask for FUSE_SYNCFS: it can have no request
 	// timeout, so a stopped process would block sync(2) until it continues.
 	SyncHooked bool

@@ -204,7 +204,9 @@ func (p *pageWriter) fsyncInHelper(ctx context.Context, inos []fsapi.Ino) (misse
 // fsyncFailed records an error of the helper's fsync. The kernel now counts it as reported, and would let the
 // writer's close(2) succeed, so the handles keep it for FLUSH.
 func (p *pageWriter) fsyncFailed(i fsapi.Ino, cause syscall.Errno) {
-	p.r.noteLostPages(i, fuse.Status(cause))
+	if cause == syscall.ENOTCONN || cause == syscall.ECONNABORTED { // Write has not seen these pages
+		p.r.lost.keep(fsapi.Errorf(fsapi.Lost, "%s was cut off while its open files were being saved: check those files", p.r.o.Dir))
+	}
 	p.r.files.each(func(_ uint64, f *fileHandle) {
 		if f.ino == i && f.mayDirtyPages() {
 			f.pageErrno.Store(int32(cause))

@@ -26,7 +26,7 @@ type raw struct {
 	dirs     table[dirHandle]
 	inval    *invalidator
 	pages    pageWriter
-	lost     lostPages
+	lost     untoldLoss
 	folded   *foldedNames
 	plain    *plain.Cache // nil if passthrough is disabled
 	versions cachedVersions

@@ -222,8 +222,8 @@ const abortTimeout = 10 * time.Second
 // ctx ends. It then detaches the mount and aborts the connection, so that programs get ENOTCONN. It returns
 // fsapi.Busy if even that does not end the connection, and may be called again.
 //
-// The kernel's dirty pages reach the FS first (D33), which the caller must then sync or close. If the FS refuses them
-// or stalls, Unmount ends the mount all the same, and returns fsapi.Lost.
+// The kernel's dirty pages reach the FS first (D33), which the caller must then sync or close. Those that it refuses
+// go to Options.Losses. If it stalls, Unmount ends the mount all the same, and returns fsapi.Lost.
 func (s *Server) Unmount(ctx context.Context) error {
 	s.unmount.Lock()
 	defer s.unmount.Unlock()
@@ -237,10 +237,10 @@ func (s *Server) Unmount(ctx context.Context) error {
 	if !ended {
 		stalled = s.writeBackBeforeAbort()
 	}
-	refused := s.r.lost.take() // before the abort, which also fails a helper that waits for a clean file
+	untold := s.r.lost.take() // before the abort, which also fails a helper that waits for a clean file
 	if !ended {
 		if err := s.abort(); err != nil {
-			return errors.Join(stalled, refused, err)
+			return errors.Join(stalled, untold, err)
 		}
 	}
 	s.r.pages.close()
@@ -253,7 +253,7 @@ func (s *Server) Unmount(ctx context.Context) error {
 	<-s.r.inval.done
 	s.gone = true
 	err := s.kernel.Close()
-	return errors.Join(stalled, refused, err)
+	return errors.Join(stalled, untold, err)
 }
 
 // detach retries a normal unmount until the mount has ended, and returns false if ctx ends first.

@@ -190,7 +190,7 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 	}
 	if losses := u.Losses(); losses != "" {
 		out = append(out, problem.New("writes_lost", problem.Critical, "", "%s", losses).
-			WithAdvice("Start or reconnect the client that wrote them, which then sends them again. "+
+			WithAdvice("After a node failure, start or reconnect the client that wrote them, which then sends them again. "+
 				"Otherwise write these files again, or keep them as they are with 'strake flush --accept-loss'."))
 	}
 	others, err := n.Others(ctx)

@@ -41,7 +41,7 @@ func (u *Unsaved) Losses() string {
 	if u.LostFiles == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%d files%s lack writes that were lost when a node failed", u.LostFiles, someOf(u.LostPaths, u.LostFiles))
+	return fmt.Sprintf("%d files%s lack writes that were refused, or lost when a node failed", u.LostFiles, someOf(u.LostPaths, u.LostFiles))
 }
 
 // someOf formats some paths of total files: " (/a, /b and 3 more)".

@@ -15,7 +15,8 @@ import (
 // are truncated or deleted, or by AcceptLosses. Until then it pins its node, and lossrecord.go keeps it across restarts.
 // Guarded by node.mu.
 //
-// Only writes that were on another node are ever given up. Data in this process's memory stays there until it is stored.
+// Only writes that were on another node, or in the kernel's cache, are ever given up. Data in this process's memory stays
+// there until it is stored.
 type lostWrites struct {
 	ranges   []byteRange
 	err      error // of kind fsapi.Lost
@@ -83,7 +84,38 @@ func (fs *FS) ReportLoss(ctx context.Context, ino fsapi.Ino, last fsapi.ContentV
 	return fs.o.Meta.Sync(ctx)
 }
 
-var errWritesLost = fsapi.Errorf(fsapi.Lost, "writes to the file were lost when a node failed: write it again")
+// RecordLoss records that a mount's kernel has dropped cached bytes of an open file, because writing them failed with
+// cause. It waits for no storage: the record is saved in the background, and at the latest by the next flush.
+func (fs *FS) RecordLoss(ino fsapi.Ino, off, length int64, cause error) {
+	wb := &fs.writeback
+	n, err := fs.names.pinNode(wb.ctx, ino) // the open handle keeps it cached
+	if err != nil {
+		wb.warnAbout(ino, pagesRefused, "err", cause)
+		return
+	}
+	defer n.unpin()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.gone {
+		return
+	}
+	if n.lossLocked() == nil {
+		wb.warnAbout(ino, pagesRefused, "err", cause)
+	}
+	n.addLossLocked(lostWrites{err: errWritesLost, byMount: true, since: wb.now()})
+	l := n.lossLocked()
+	others := subtractPieces(l.ranges, []vfs.StagedRange{{Off: off, N: length}}) // the same page may fail again and again
+	l.ranges = appendRange(others, byteRange{off, off + length})
+	_, awaitsSave := wb.lossRecords.outdated.Load(n)
+	wb.outdateLossRecordLocked(n)
+	if !awaitsSave && !wb.closed.Load() {
+		wb.tasks.Go(func() { _ = wb.saveLossRecord(n) }) // flushVolume tries again
+	}
+}
+
+const pagesRefused = "a file lacks changes that were refused when the kernel wrote them back: write it again"
+
+var errWritesLost = fsapi.Errorf(fsapi.Lost, "writes to the file were refused, or lost when a node failed: write it again")
 
 // dropLostWritesLocked discards the staged writes of a session that has ended, and whose node no longer has them. The file
 // reverts to its earlier content or size there. REQUIRES n.mu.

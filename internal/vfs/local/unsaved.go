@@ -78,7 +78,7 @@ func (fs *FS) CheckIntact(ctx context.Context) error {
 	if u.LostFiles == 0 {
 		return nil
 	}
-	return fsapi.Errorf(fsapi.Lost, "%d files lack writes that were lost when a node failed, including %s: reconnect the client that wrote them, "+
+	return fsapi.Errorf(fsapi.Lost, "%d files lack writes that were refused, or lost when a node failed, including %s: reconnect the client that wrote them, "+
 		"write them again, or keep them as they are with 'strake flush --accept-loss'",
 		u.LostFiles, strings.Join(u.LostPaths, ", "))
 }

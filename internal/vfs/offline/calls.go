@@ -190,6 +190,7 @@ func (fs *FS) Open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.
 	f.setOpened(opened)
 	if flags&vfs.OpenTrunc != 0 {
 		_ = f.changed(nil)
+		fs.supersedeLoss(ino, 0, fsapi.MaxFileSize)
 	}
 	fs.cache.observe(&f.attr)
 	if f.location != nil {
@@ -215,6 +216,9 @@ func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 	f := &file{fs: fs, cred: c, flags: flags, location: fs.locations.named(&a, parent, name)}
 	f.setOpened(opened)
 	_ = f.changed(nil)
+	if flags&vfs.OpenTrunc != 0 {
+		fs.supersedeLoss(a.Ino, 0, fsapi.MaxFileSize)
+	}
 	fs.shadows.open(ctx, fs.session, c, &a)
 	fs.cache.markDirty(dir)
 	return a, f, nil
@@ -260,6 +264,7 @@ func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.S
 	fs.locations.touched(p, &a)
 	if s.Size != nil {
 		fs.shadows.write(ino, nil, *s.Size, true)
+		fs.supersedeLoss(ino, *s.Size, fsapi.MaxFileSize)
 		fs.cache.dropContent(ino)
 	}
 	fs.cache.markDirty(ino)
@@ -286,6 +291,7 @@ func (fs *FS) removeName(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name
 		fs.locations.unlinked(&old)
 		if old.Nlink == 1 {
 			fs.spool.noteUnlinked(&old)
+			fs.supersedeLoss(old.Ino, 0, fsapi.MaxFileSize)
 		}
 		fs.cache.dropContent(old.Ino)
 	}

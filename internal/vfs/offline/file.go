@@ -169,6 +169,9 @@ func (f *file) WriteAt(ctx context.Context, p []byte, off int64) (int, error) {
 	if n > 0 {
 		f.fs.shadows.write(f.attr.Ino, p[:n], off, false) // for an append, off is the end of the file as the kernel knows it
 		_ = f.changed(nil)
+		if f.flags&vfs.OpenAppend == 0 { // an append replaces nothing
+			f.fs.supersedeLoss(f.attr.Ino, off, off+int64(n))
+		}
 	}
 	return n, err
 }
@@ -177,6 +180,7 @@ func (f *file) Truncate(ctx context.Context, size int64) error {
 	err := f.do(ctx, func(o vfs.File) error { return o.Truncate(ctx, size) })
 	if err == nil {
 		f.fs.shadows.write(f.attr.Ino, nil, size, true)
+		f.fs.supersedeLoss(f.attr.Ino, size, fsapi.MaxFileSize)
 	}
 	return f.changed(err)
 }
@@ -201,6 +205,7 @@ func (f *file) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, n
 	if to.changed(err) == nil && f.fs.spool.adoptions.Load() != adoptions { // a second copy could overwrite another client's save
 		return 0, fsapi.Errorf(fsapi.Lost, "this mount's session ended during a copy, which may lack the latest writes: copy the file again")
 	}
+	f.fs.supersedeLoss(to.attr.Ino, dstOff, dstOff+n)
 	return n, err
 }
 

@@ -42,6 +42,7 @@ type FS struct {
 	spool     spool
 	cache     cache
 	marker    lossMarker
+	pages     lostPages
 
 	slowUntil atomic.Int64 // Unix nanoseconds: see callWithTimeout
 	unwatch   func()
@@ -157,6 +158,7 @@ func (fs *FS) describe(unsaved []remote.UnsavedInode) (entries []*entry) {
 
 // checkpoint updates the journal and the marker, and reports whether the end of the process would lose nothing.
 func (fs *FS) checkpoint() bool {
+	fs.pages.updateReport(fs.spool.dir)
 	return fs.marker.update(func() bool {
 		complete, err := fs.spool.save(storeInterval)
 		return complete && err == nil
@@ -213,7 +215,7 @@ func (fs *FS) Close(ctx context.Context) error {
 			someOf(s.UnsentPaths), unsent, fs.spool.dir)
 	}
 	fs.spool.closeJournal()
-	earlier := fs.spool.lossError()
+	earlier := errors.Join(fs.spool.lossError(), fs.CheckPages())
 	return errors.Join(closeErr, lost, kept, earlier, fs.closeDisk(lost))
 }
 
@@ -234,7 +236,7 @@ func (fs *FS) Commit(ctx context.Context) error {
 		return err
 	}
 	fs.checkpoint()
-	return fs.spool.lossError()
+	return cmp.Or(fs.spool.lossError(), fs.CheckPages())
 }
 
 // Volume calls remote.FS.Volume.
@@ -250,6 +252,9 @@ func (fs *FS) Contended(ino fsapi.Ino) bool { return fs.session.Contended(ino) }
 func (fs *FS) Status() api.OfflineStatus {
 	fs.checkpoint()
 	s := fs.spool.status()
+	for _, path := range fs.pages.paths() { // there may be no disk for their report
+		s.LostFiles = addNamed(s.LostFiles, path)
+	}
 	s.Away = fs.session.Presence.Away()
 	fs.cache.mu.Lock()
 	defer fs.cache.mu.Unlock()

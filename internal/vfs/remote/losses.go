@@ -19,6 +19,7 @@ type Losses struct {
 	unsynced   map[fsapi.Ino]error // fails the next fsync of a file or directory; guarded by mu
 	damaged    map[fsapi.Ino]Loss  // files that lack writes; guarded by mu
 	awaited    map[fsapi.Ino]error // see Await; guarded by mu
+	gaps       map[fsapi.Ino]*gap  // see SetGap; guarded by mu
 	unreported error               // fails the next Syncfs or Close; guarded by mu
 }
 
@@ -76,6 +77,27 @@ func (r *Losses) Await(ino fsapi.Ino, err error) {
 	r.awaited[ino] = err
 }
 
+// gap is a loss that writing again can repair.
+type gap struct {
+	err      error
+	reported bool // by an fsync
+}
+
+// SetGap makes the next fsync of a file, and each new name, fail with err. A nil err ends that, and leaves the file's other
+// losses on record.
+func (r *Losses) SetGap(ino fsapi.Ino, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err == nil {
+		delete(r.gaps, ino)
+		return
+	}
+	if r.gaps == nil {
+		r.gaps = map[fsapi.Ino]*gap{}
+	}
+	r.gaps[ino] = &gap{err: err}
+}
+
 // Adopt records the damaged files of another session of the volume, which has reported them to its own caller.
 func (r *Losses) Adopt(other *Losses) {
 	other.mu.Lock()
@@ -100,6 +122,9 @@ func (r *Losses) takeForSync(ino fsapi.Ino) error {
 	defer r.mu.Unlock()
 	err := cmp.Or(r.unsynced[ino], r.awaited[ino])
 	delete(r.unsynced, ino)
+	if g := r.gaps[ino]; g != nil && !g.reported {
+		err, g.reported = cmp.Or(err, g.err), true
+	}
 	if !r.fs.Unsaved.spooled() { // see Loss.Lasting
 		delete(r.damaged, ino)
 	}
@@ -118,6 +143,9 @@ func (r *Losses) takeForSyncfs() error {
 func (r *Losses) takeForNewName(ino fsapi.Ino) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if g := r.gaps[ino]; g != nil {
+		return g.err
+	}
 	d := r.damaged[ino]
 	if !d.Lasting {
 		delete(r.damaged, ino)
@@ -128,7 +156,7 @@ func (r *Losses) takeForNewName(ino fsapi.Ino) error {
 func (r *Losses) anyDamaged() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return len(r.damaged)+len(r.awaited) > 0
+	return len(r.damaged)+len(r.awaited)+len(r.gaps) > 0
 }
 
 // emptied follows a truncation to 0 bytes, after which the lost writes would be gone anyway.

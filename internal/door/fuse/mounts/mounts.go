@@ -37,6 +37,8 @@ type Options struct {
 	Log     *slog.Logger
 	// Volume opens a volume by name, "" being the default one, and returns its real name.
 	Volume func(name string) (vfs.FS, string, error)
+	// Losses returns the record of a volume that Volume has opened.
+	Losses func(name string) (fuse.LossRecord, error)
 	// Watched is fuse.Options.Watched.
 	Watched func() bool
 	// Restarting reports whether the server stops only to start again.
@@ -65,6 +67,28 @@ type Mount struct {
 	Volume string
 	server localmount.Server
 	req    Request
+	losses *mountLosses
+}
+
+// mountLosses is a volume's record as one mount sees it. The losses of other clients must not fail the sync and the
+// unmount of a mount that has had none.
+type mountLosses struct {
+	volume   fuse.LossRecord
+	affected atomic.Bool
+}
+
+// RecordLoss implements fuse.LossRecord.
+func (l *mountLosses) RecordLoss(ino fsapi.Ino, off, n int64, cause error) {
+	l.affected.Store(true)
+	l.volume.RecordLoss(ino, off, n, cause)
+}
+
+// CheckIntact implements fuse.LossRecord.
+func (l *mountLosses) CheckIntact(ctx context.Context) error {
+	if !l.affected.Load() {
+		return nil
+	}
+	return l.volume.CheckIntact(ctx)
 }
 
 // Table holds the mounts. Safe for concurrent use.
@@ -150,11 +174,15 @@ func (m *Table) Mount(req Request) (Mount, error) {
 	if rel, err := filepath.Rel(m.o.DataDir, dir); err == nil && !strings.HasPrefix(rel, "..") {
 		return Mount{}, fsapi.Errorf(fsapi.Invalid, "mount directory %s lies inside the data directory: choose another", dir)
 	}
+	losses := &mountLosses{}
+	if losses.volume, err = m.o.Losses(name); err != nil {
+		return Mount{}, err
+	}
 	c := &m.o.Config.Fuse
 	o := fuse.Options{
 		FS: fs, Dir: dir, Door: m.doorLocked(dir), AllowOther: req.AllowOther, Writeback: c.Writeback, AsyncDirect: c.AsyncDirect,
 		EntryTimeout: cmp.Or(c.EntryTimeout, -1), AttrTimeout: cmp.Or(c.AttrTimeout, -1), ReadAhead: int64(c.ReadAhead), Log: m.o.Log,
-		Watched: m.o.Watched, PlainDir: m.o.DataDir, Scale: m.o.Config.Scale(), AwaitPages: m.stopping.Load,
+		Watched: m.o.Watched, PlainDir: m.o.DataDir, Scale: m.o.Config.Scale(), AwaitPages: m.stopping.Load, Losses: losses,
 	}
 	if name != m.o.Config.Volume.Name {
 		// Programs distinguish file systems by their source, as Samba does for its file IDs.
@@ -172,7 +200,7 @@ func (m *Table) Mount(req Request) (Mount, error) {
 		return Mount{}, err
 	}
 	m.made++
-	m.open[dir] = Mount{dir, name, srv, req}
+	m.open[dir] = Mount{dir, name, srv, req, losses}
 	return m.open[dir], nil
 }
 
@@ -338,9 +366,14 @@ func (m *Table) HandleUnmount(ctx context.Context, req api.MountReq) (api.Empty,
 		return api.Empty{}, err
 	}
 	if req.Force { // it must not wait out an outage, and the server keeps the data
-		return api.Empty{}, nil
+		err = o.losses.CheckIntact(ctx)
+	} else {
+		err = o.server.Sync(ctx)
 	}
-	if err := o.server.Sync(ctx); err != nil {
+	if errors.Is(err, fsapi.Lost) {
+		return api.Empty{}, fmt.Errorf("%s is unmounted, but %w", o.Dir, err)
+	}
+	if err != nil {
 		return api.Empty{}, fmt.Errorf("%s is unmounted, but not everything is durable yet ('strake flush' tries again): %w", o.Dir, err)
 	}
 	return api.Empty{}, nil
