@@ -40,15 +40,23 @@ func (d *delivery) unlink() error {
 		op.IfChange = a.Change // the call may wait out another outage
 	}
 	d.lacksWrites = d.lacksWrites || a.Nlink == 1 && d.changesContent()
-	dir, err := vfs.PathOf(d.ctx, d.session, at.Dir)
-	if err == nil {
-		op.Path = path.Join(dir, at.Name)
-		_, err = d.session.Batch(d.ctx, d.cred, []vfs.Op{op})
-	}
-	if errors.Is(err, fsapi.Precondition) || gone(err) {
+	if err = d.removeDurably(at, op); errors.Is(err, fsapi.Precondition) || gone(err) {
 		return d.errChanged()
 	}
 	return err
+}
+
+// removeDurably runs op on a name.
+func (d *delivery) removeDurably(at *vfs.HardLink, op vfs.Op) error {
+	dir, err := vfs.PathOf(d.ctx, d.session, at.Dir)
+	if err != nil {
+		return err
+	}
+	op.Path = path.Join(dir, at.Name)
+	if _, synced, err := d.session.BatchAndSync(d.ctx, d.cred, []vfs.Op{op}, at.Dir); err != nil || synced {
+		return err
+	}
+	return d.session.Syncfs(d.ctx)
 }
 
 func (d *delivery) removeDirIfEmpty() (done bool, err error) {

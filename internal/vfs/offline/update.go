@@ -22,21 +22,36 @@ var errNeedsTurn = errors.New("the update must run alone")
 // update carries out a plan, and makes the content durable.
 func (d *delivery) update(p *updatePlan) error {
 	d.onUpdate(d.entry, p.record, false)
-	if !p.destroys() && totalBytes(p.missing) <= copyBuffer {
-		return d.applyPlan(p, nil)
+	if !p.destroys() {
+		return d.extend(p)
 	}
-	err := d.updateFromTemp(p)
-	noTemp := errors.Is(err, fsapi.Quota) || isRefusal(err) || gone(err)
-	if !noTemp || p.started {
+	if err := d.updateFromTemp(p); !allowsNoTemp(err) || p.started {
 		return err
 	}
 	if !d.alone {
 		return errNeedsTurn
 	}
-	if err := d.applyPlan(p, nil); err != nil {
+	return d.applyPlan(p, nil)
+}
+
+func allowsNoTemp(err error) bool { return errors.Is(err, fsapi.Quota) || isRefusal(err) || gone(err) }
+
+// extend is update for a plan that destroys nothing, and so may also be written directly after a clone has failed.
+func (d *delivery) extend(p *updatePlan) error {
+	bytes := totalBytes(p.missing)
+	if bytes <= copyBuffer {
+		return d.applyPlan(p, nil)
+	}
+	st, err := d.session.Statfs(d.ctx, d.Ino)
+	if err != nil {
 		return err
 	}
-	return d.checkApplied()
+	if st.Avail > 2*bytes { // the server admits a clone only if its bytes would fit again
+		if err := d.updateFromTemp(p); !allowsNoTemp(err) && !errors.Is(err, fsapi.NoSpace) {
+			return err
+		}
+	}
+	return d.applyPlan(p, nil)
 }
 
 // checkApplied keeps the entry if another client has overwritten a part of it while it was sent.
@@ -49,7 +64,7 @@ func (d *delivery) checkApplied() error {
 	switch {
 	case isRefusal(err): // the writer may not read the file
 		return nil
-	case err == nil && (!same || a.Size < d.Size):
+	case err == nil && (!same || a.Size < d.Size || a.Nlink == 0):
 		return d.errChanged()
 	}
 	return err
@@ -106,7 +121,7 @@ func (d *delivery) applyPlan(p *updatePlan, temp vfs.File) error {
 		return err
 	}
 	defer func() { _ = f.Close() }() // the sync reports lost writes
-	if now := openAttr(f); !vfs.SameContent(&now, d.existing) {
+	if !d.isUnchanged(new(openAttr(f))) {
 		return d.errChanged()
 	}
 	if p.destroys() || temp != nil {
@@ -131,10 +146,20 @@ func (d *delivery) applyPlan(p *updatePlan, temp vfs.File) error {
 			return err
 		}
 	}
-	if d.existing.Size == 0 && temp == nil {
-		return d.session.Unsaved.SyncInode(d.ctx, d.Ino)
+	return d.finishPlan(p, f, temp != nil)
+}
+
+// finishPlan makes the update of f durable, and checks it if the bytes took several calls.
+func (d *delivery) finishPlan(p *updatePlan, f vfs.File, cloned bool) (err error) {
+	if d.existing.Size == 0 && !cloned {
+		err = d.session.Unsaved.SyncInode(d.ctx, d.Ino)
+	} else {
+		err = f.Sync(d.ctx, false) // this also covers clones, and what an earlier session has written
 	}
-	return f.Sync(d.ctx, false) // this also covers clones, and what an earlier session has written
+	if err == nil && (len(p.missing) > 1 || !cloned && totalBytes(p.missing) > copyBuffer) {
+		return d.checkApplied()
+	}
+	return err
 }
 
 // shorten removes the old end of f only when f durably has the new bytes before it.
@@ -176,10 +201,15 @@ func (d *delivery) start(p *updatePlan, f vfs.File) error {
 		return nil
 	}
 	now, err := f.Attr(d.ctx) // the disk may have been slow
-	if err == nil && !vfs.SameContent(&now, d.existing) {
+	if err == nil && !d.isUnchanged(&now) {
 		return d.errChanged()
 	}
 	return err
+}
+
+// isUnchanged reports whether no other client has written or replaced the file since the plan was made.
+func (d *delivery) isUnchanged(now *fsapi.Attr) bool {
+	return now.Nlink > 0 && vfs.SameContent(now, d.existing)
 }
 
 // errChanged interrupts the replay, so that the next attempt looks at the file again.

@@ -258,18 +258,26 @@ func TestCopyInFlightEndsWithSession(t *testing.T) {
 func TestSaveDuringLongReplay(t *testing.T) {
 	t.Parallel()
 	mine := strings.Repeat("mine", 700_000)
-	for _, mayStage := range []bool{true, false} {
-		withHardMount(t, fmt.Sprint("staged=", mayStage), neverWriteBack, func(l *laptop) {
-			ctx := l.Context()
+	for _, how := range []string{"in place", "by rename", "in place, without a temporary file"} {
+		withHardMount(t, how, neverWriteBack, func(l *laptop) {
+			ctx, mayStage := l.Context(), !strings.Contains(how, "without")
 			l.strand(edit{"", mine, 0, map[int64]string{0: mine}}, mayStage)
+			reader, err := l.open(l.local, "/f", vfs.OpenRead) // it keeps a replaced inode writable
+			l.ok(err)
+			defer reader.Close()
+			saveOnce := sync.OnceFunc(func() {
+				l.ok(failure(l.local.Setattr(ctx, fsapi.Root, fsapi.RootIno, vfs.SetAttr{Mode: new(uint32(0o777))})))
+				if how != "by rename" {
+					l.save(l.local, "/f", "theirs")
+					return
+				}
+				l.save(l.local, "/new", "theirs")
+				l.ok(l.local.Rename(ctx, fsapi.Root, fsapi.RootIno, "new", fsapi.RootIno, "f", 0))
+			})
 			var sent atomic.Int64
-			var once sync.Once
 			l.onSend.Store(new(func(p []byte) {
 				if sent.Add(int64(len(p))) > 2<<20 {
-					once.Do(func() {
-						l.ok(failure(l.local.Setattr(ctx, fsapi.Root, fsapi.RootIno, vfs.SetAttr{Mode: new(uint32(0o777))})))
-						l.save(l.local, "/f", "theirs")
-					})
+					saveOnce()
 				}
 			}))
 			l.comeHome()
@@ -278,6 +286,45 @@ func TestSaveDuringLongReplay(t *testing.T) {
 				theirs, _ = l.cat(l.local, "/f")
 			}
 			l.has(map[string]string{"/f": theirs, "/f (conflict)": mine})
+		})
+	}
+}
+
+// cloneless is a volume whose new files cannot be the source of a copy.
+type cloneless struct {
+	*local.FS
+	err error
+}
+
+type clonelessFile struct {
+	vfs.File
+	vfs.SessionFile
+	err error
+}
+
+func (c cloneless) Create(ctx context.Context, cred *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode, flags vfs.OpenFlags) (fsapi.Attr, vfs.File, error) {
+	a, f, err := c.FS.Create(ctx, cred, dir, name, n, flags)
+	if err != nil {
+		return a, nil, err
+	}
+	return a, clonelessFile{f, f.(vfs.SessionFile), c.err}, nil
+}
+
+func (f clonelessFile) CopyRange(context.Context, int64, vfs.File, int64, int64) (int64, error) {
+	return 0, f.err
+}
+
+// A member may have no right to read, and a store may have room for the bytes only once.
+func TestLongReplayWithoutClone(t *testing.T) {
+	t.Parallel()
+	mine := strings.Repeat("mine", 700_000)
+	for _, refusal := range []fsapi.Kind{fsapi.Access, fsapi.NoSpace} {
+		withHardMount(t, fmt.Sprint(refusal), neverWriteBack, func(l *laptop) {
+			l.through = func(v *session.Volume) { v.FS = cloneless{v.FS.(*local.FS), refusal} }
+			ino := l.strand(edit{"", mine, 0, map[int64]string{0: mine}}, true)
+			l.comeHome()
+			l.has(map[string]string{"/f": mine})
+			l.isReadOnly(ino)
 		})
 	}
 }
