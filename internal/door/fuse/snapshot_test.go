@@ -263,7 +263,7 @@ func TestRetentionThroughTheKernel(t *testing.T) {
 // came under retention: what could not be stored is not read afterwards.
 func TestRetentionAndMappings(t *testing.T) {
 	st := teststack.Start(t, teststack.Options{Engine: teststack.Mem})
-	s := mountFS(t, st.Local, nil)
+	s := mountFS(t, st.Local, func(o *Options) { o.Losses = st.Local })
 	f := filepath.Join(s.Dir(), "f")
 	must(t, os.WriteFile(f, []byte("kept"), 0o644))
 	open, err := os.OpenFile(f, os.O_RDWR, 0)

@@ -128,9 +128,9 @@ func (p *lostPages) updateReport(d Dir) {
 		fmt.Fprintln(&lines, f.err)
 	}
 	text := lines.String()
-	switch {
-	case text == p.text:
-	case text == "":
+	switch text {
+	case p.text:
+	case "":
 		if os.Remove(p.report) != nil {
 			return
 		}

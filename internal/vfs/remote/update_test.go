@@ -275,11 +275,12 @@ func TestSaveDuringLongReplay(t *testing.T) {
 				l.ok(l.local.Rename(ctx, fsapi.Root, fsapi.RootIno, "new", fsapi.RootIno, "f", 0))
 			})
 			var sent atomic.Int64
-			l.onSend.Store(new(func(p []byte) {
+			onSend := func(p []byte) {
 				if sent.Add(int64(len(p))) > 2<<20 {
 					saveOnce()
 				}
-			}))
+			}
+			l.onSend.Store(&onSend)
 			l.comeHome()
 			theirs := "theirs"
 			if !mayStage { // as with any two writers at a time
