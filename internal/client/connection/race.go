@@ -2,7 +2,10 @@ package connection
 
 import (
 	"context"
+	"errors"
+	"io"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -13,6 +16,7 @@ type Search func(ctx context.Context, found func(url string))
 // Bounds of a race.
 const (
 	headStart     = 300 * time.Millisecond // how long the first address is tried alone
+	retryPause    = 500 * time.Millisecond // between the attempts at a known address during a search
 	maxCandidates = 64
 )
 
@@ -48,10 +52,33 @@ func (r *race[T]) run(ctx context.Context, known []string, search Search) (url s
 		r.start(ctx, at)
 	}
 	if search != nil && ctx.Err() == nil {
+		searched := make(chan struct{})
+		for _, at := range known {
+			r.running.Go(func() { r.retry(ctx, at, searched) })
+		}
 		search(ctx, func(at string) { r.start(ctx, at) })
+		close(searched)
 	}
 	r.running.Wait()
 	return r.winner, r.result, r.tried
+}
+
+// retry repeats the attempt at an address where nobody answers, until stop is closed. The server may be restarting, and
+// its grace period for mounts is shorter than a search.
+func (r *race[T]) retry(ctx context.Context, url string, stop <-chan struct{}) {
+	for {
+		select {
+		case <-stop:
+			return
+		case <-time.After(retryPause):
+		}
+		r.mu.Lock()
+		err := r.tried[url]
+		r.mu.Unlock()
+		if errors.As(err, new(syscall.Errno)) || errors.Is(err, io.EOF) {
+			r.attempt(ctx, url)
+		}
+	}
 }
 
 // start tries an address, unless that was done or the race is over. The channel is closed when the attempt has ended.
@@ -66,18 +93,22 @@ func (r *race[T]) start(ctx context.Context, url string) <-chan struct{} {
 	r.tried[url] = nil
 	r.running.Go(func() {
 		defer close(done)
-		v, err := r.try(ctx, url)
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		switch {
-		case err != nil:
-			r.tried[url] = err
-		case r.winner != "":
-			r.discard(v)
-		default:
-			r.winner, r.result = url, v
-			r.finish()
-		}
+		r.attempt(ctx, url)
 	})
 	return done
+}
+
+func (r *race[T]) attempt(ctx context.Context, url string) {
+	v, err := r.try(ctx, url)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case err == nil && r.winner == "":
+		r.winner, r.result = url, v
+		r.finish()
+	case err == nil:
+		r.discard(v)
+	case r.tried[url] == nil || ctx.Err() == nil && !errors.Is(err, context.DeadlineExceeded): // a timeout must not hide an earlier cause
+		r.tried[url] = err
+	}
 }
