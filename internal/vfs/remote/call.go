@@ -215,16 +215,21 @@ func (o *onceCall) changesMetadata() bool {
 	return mutatingOps[o.op]
 }
 
-// isHarmless reports whether the call changes nothing, so that a new session may repeat it.
-func (o *onceCall) isHarmless() bool {
-	if q, ok := o.req.(*message.Open); ok {
+// isRepeatable reports whether a new session may repeat the call: it changes nothing, or sets a mode or an owner for a
+// caller who still waits. Editors and cp ignore the failure of those, and would report a file with the wrong rights as saved.
+func (o *onceCall) isRepeatable() bool {
+	switch q := o.req.(type) {
+	case *message.Open:
 		return q.Flags&vfs.OpenTrunc == 0
+	case *message.Setattr:
+		rights := vfs.SetAttr{Mode: q.Set.Mode, Uid: q.Set.Uid, Gid: q.Set.Gid}
+		return q.Set == rights && !o.abandoned && !o.fs.lostLockSince(o.pid, o.lossesAtSend)
 	}
 	return o.op == message.OpSync || o.op == message.OpSyncDir
 }
 
-// onceCall is an at-most-once call. It is resent under the same slot and number until it has a reply, but a change
-// never in another session, or after a lock that it may depend on was lost (D13).
+// onceCall is an at-most-once call. It is resent under the same slot and number until it has a reply, but in another
+// session only if isRepeatable says so, and a change never after a lock that it may depend on was lost (D13).
 type onceCall struct {
 	op       uint16
 	req      request
@@ -283,7 +288,7 @@ func (o *onceCall) resolve(ctx context.Context) error {
 		case (mutatingOps[o.op] || o.op == message.OpOpen) && o.absences != o.fs.Presence.absences.Load(): // days may have passed since its caller saw it fail
 			o.unresolved = false
 			return ErrAway
-		case l.epoch != o.epoch && o.fs.Unsaved.spooled() && o.isHarmless():
+		case l.epoch != o.epoch && o.fs.Unsaved.spooled() && o.isRepeatable():
 			o.req.Header().IsRetransmit = false
 		case l.epoch != o.epoch:
 			o.unresolved = false

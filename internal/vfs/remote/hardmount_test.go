@@ -429,6 +429,44 @@ func TestWriteInFlightEndsWithSession(t *testing.T) {
 	}
 }
 
+// vim sets the owner of the file that it saves, and ignores a failure.
+func TestChownInFlightOutlivesSession(t *testing.T) {
+	for name, wantGroup := range map[string]uint32{"plain": 7, "locked": 0, "interrupted": 0} {
+		withHardMount(t, name, nil, func(l *laptop) {
+			ctx := l.Context()
+			a, f, err := l.Create(ctx, fsapi.Root, fsapi.RootIno, "f", vfs.NewNode{Mode: 0o644}, rw)
+			l.ok(err)
+			defer f.Close()
+			content := ""
+			if name == "locked" {
+				l.ok(f.SetLock(ctx, whole(1, vfs.LockWrite), false))
+			} else {
+				content = "text"
+				l.ok(failure(f.WriteAt(ctx, []byte(content), 0)))
+			}
+			synctest.Wait()
+			l.allowance.Store(1)
+			call, interrupt := context.WithCancel(ctx)
+			defer interrupt()
+			changed := make(chan error, 1)
+			go func() { changed <- failure(l.Setattr(call, fsapi.Root, a.Ino, vfs.SetAttr{Gid: new(uint32(7))})) }()
+			if synctest.Wait(); name == "interrupted" {
+				interrupt()
+			}
+			l.loseSession()
+			l.out.Store(false)
+			if err := <-changed; (err == nil) != (wantGroup != 0) {
+				l.Errorf("chown returns %v", err)
+			}
+			l.comeHome()
+			l.has(map[string]string{"/f": content})
+			if got, err := l.local.Getattr(ctx, a.Ino); err != nil || got.Gid != wantGroup {
+				l.Errorf("the server has the group %d, want %d: %v", got.Gid, wantGroup, err)
+			}
+		})
+	}
+}
+
 // rsync sets the time of an empty file after it has closed it, and then its mode and name.
 func TestLateReplayOfTimes(t *testing.T) {
 	withHardMount(t, "empty file", nil, func(l *laptop) {

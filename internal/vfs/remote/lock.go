@@ -361,35 +361,33 @@ var mutatingOps = map[uint16]bool{
 
 // loseLocks drops the revoked locks of an inode. It fails the handles that took them and all write handles, since a
 // program may lock through one descriptor and write through another.
-func (i *inode) loseLocks() (held []heldLock) {
+func (i *inode) loseLocks() {
 	i.mu.Lock()
-	held, i.locks.held = i.locks.held, nil
+	held := i.locks.held
+	i.locks.held = nil
 	i.locks.version++
 	i.mu.Unlock()
 	if len(held) == 0 {
-		return nil
+		return
 	}
 	err := fsapi.Errorf(fsapi.Lost, "this mount timed out, or lost its right to the file: other clients may now hold the locks of inode %d", i.ino)
 	for _, h := range held {
 		h.via.fatalErr.Store(&err)
 	}
 	i.fs.failWriters(i.ino, err)
-	return held
+	i.fs.mu.Lock()
+	defer i.fs.mu.Unlock()
+	for _, h := range held {
+		i.fs.lostLockPids = append(i.fs.lostLockPids, h.Pid)
+	}
 }
 
 // onLockLoss applies a revocation that the handshake reported, before any other call is sent.
 func (fs *FS) onLockLoss(ino fsapi.Ino) {
 	fs.fenceDependents(ino)
 	fs.lockHolders.set(ino, false, nil)
-	i := findInode(fs, ino)
-	if i == nil {
-		return
-	}
-	held := i.loseLocks()
-	fs.mu.Lock()
-	defer fs.mu.Unlock()
-	for _, h := range held {
-		fs.lostLockPids = append(fs.lostLockPids, h.Pid)
+	if i := findInode(fs, ino); i != nil {
+		i.loseLocks()
 	}
 }
 
