@@ -203,6 +203,28 @@ func TestIdlePolls(t *testing.T) {
 	}
 }
 
+func TestCatchUpWaitsForReopen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, Spec{Every: time.Second, Poll: time.Second})
+		d, image, open := r.tracker.find(1), r.mark(), r.tracker.o.Reopen
+		if err := errors.Join(r.tracker.advance(t.Context(), d, false), writeMarks(t.Context(), d.Drive, image)); err != nil {
+			t.Fatal(err)
+		}
+		closed := make(chan struct{})
+		r.tracker.o.Reopen = func(ctx context.Context, id fsapi.DriveID) {
+			r.tracker.Remove(id)
+			close(closed)
+			time.Sleep(time.Second)
+			open(ctx, id)
+		}
+		r.run()
+		<-closed
+		if err := r.tracker.CatchUp(t.Context()); err != nil || !r.tracker.Reconciled(1) {
+			t.Errorf("CatchUp returns %v before the drive is reconciled", err)
+		}
+	})
+}
+
 // TestOlderImage: it counts for nothing, also after a restart, until no copy is missing.
 func TestOlderImage(t *testing.T) {
 	harness.Slow(t)

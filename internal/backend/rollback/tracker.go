@@ -107,7 +107,8 @@ type Tracked struct {
 // back while open, and reconciles stale drives. It checks a mark before each advance, so that it never
 // overwrites unrecorded evidence of a rollback. It is safe for concurrent use.
 type Tracker struct {
-	o Options
+	o         Options
+	reopening atomic.Int32 // calls of Options.Reopen that are due or under way
 
 	mu        sync.Mutex
 	open      map[fsapi.DriveID]*Tracked // guarded by mu
@@ -259,7 +260,10 @@ func (t *Tracker) stepAndUnlock(ctx context.Context, d *Tracked, advance bool) {
 	if d.polled = t.o.Clock.Now(); err != nil {
 		d.failed = d.polled // the health checks of the drive and the metadata report the cause
 	}
-	d.ended = age != Current
+	if d.ended = age != Current; d.ended {
+		t.reopening.Add(1)
+		defer t.reopening.Add(-1)
+	}
 	<-d.lock
 	if age != Current {
 		t.o.Reopen(ctx, d.id)
@@ -449,7 +453,7 @@ func (t *Tracker) Check(ctx context.Context) {
 }
 
 // CatchUp checks the marks and makes pending advances at once, ignoring the rate limit. It then waits until
-// each stale drive is reconciled or has failed verification, so Run must be active. It fails only if ctx ends.
+// each stale drive is reopened, and reconciled or has failed verification, so Run must be active. It fails only if ctx ends.
 func (t *Tracker) CatchUp(ctx context.Context) error {
 	for _, d := range t.all() {
 		select {
@@ -463,6 +467,11 @@ func (t *Tracker) CatchUp(ctx context.Context) error {
 		}
 		d.checked = time.Time{}
 		t.stepAndUnlock(context.WithoutCancel(ctx), d, d.due || d.suspect.Load() || d.Activity() > d.covered)
+	}
+	for t.reopening.Load() > 0 { // Run has found it first, and it is not tracked meanwhile
+		if err := clock.Sleep(ctx, t.o.Clock, tick/10); err != nil {
+			return fsapi.Wrap(fsapi.KindOf(err), err, "reopen a drive")
+		}
 	}
 	for _, d := range t.all() {
 		stale := func() bool { return t.find(d.id) == d && !d.suspect.Load() && !t.o.Ledger.Record(d.id).Stale.IsZero() }
