@@ -222,8 +222,9 @@ func (o *onceCall) isRepeatable() bool {
 	case *message.Open:
 		return q.Flags&vfs.OpenTrunc == 0
 	case *message.Setattr:
-		rights := vfs.SetAttr{Mode: q.Set.Mode, Uid: q.Set.Uid, Gid: q.Set.Gid}
-		return q.Set == rights && !o.abandoned && !o.fs.lostLockSince(o.pid, o.lossesAtSend)
+		// A handle that could not be reopened may mean that another file has the inode number now.
+		stale := slices.ContainsFunc(o.fs.handlesOf(q.Ino), func(f *file) bool { return f.fatalErr.Load() != nil })
+		return setsOnlyRights(q.Set) && !stale && !o.abandoned && !o.fs.lostLockSince(o.pid, o.lossesAtSend)
 	}
 	return o.op == message.OpSync || o.op == message.OpSyncDir
 }

@@ -431,16 +431,19 @@ func TestWriteInFlightEndsWithSession(t *testing.T) {
 
 // vim sets the owner of the file that it saves, and ignores a failure.
 func TestChownInFlightOutlivesSession(t *testing.T) {
-	for name, wantGroup := range map[string]uint32{"plain": 7, "locked": 0, "interrupted": 0} {
+	for name, wantGroup := range map[string]uint32{"plain": 7, "with ctime": 7, "locked": 0, "interrupted": 0, "another file": 0} {
 		withHardMount(t, name, nil, func(l *laptop) {
 			ctx := l.Context()
 			a, f, err := l.Create(ctx, fsapi.Root, fsapi.RootIno, "f", vfs.NewNode{Mode: 0o644}, rw)
 			l.ok(err)
 			defer f.Close()
-			content := ""
-			if name == "locked" {
+			content, chown := "", vfs.SetAttr{Gid: new(uint32(7))}
+			switch name {
+			case "locked":
 				l.ok(f.SetLock(ctx, whole(1, vfs.LockWrite), false))
-			} else {
+			case "with ctime":
+				chown.Ctime = new(time.Now())
+			case "plain":
 				content = "text"
 				l.ok(failure(f.WriteAt(ctx, []byte(content), 0)))
 			}
@@ -449,11 +452,16 @@ func TestChownInFlightOutlivesSession(t *testing.T) {
 			call, interrupt := context.WithCancel(ctx)
 			defer interrupt()
 			changed := make(chan error, 1)
-			go func() { changed <- failure(l.Setattr(call, fsapi.Root, a.Ino, vfs.SetAttr{Gid: new(uint32(7))})) }()
+			go func() { changed <- failure(l.Setattr(call, fsapi.Root, a.Ino, chown)) }()
 			if synctest.Wait(); name == "interrupted" {
 				interrupt()
 			}
-			l.loseSession()
+			if l.loseSession(); name == "another file" {
+				l.crash()
+				a.Btime = a.Btime.Add(time.Second)
+				l.goBack(a)
+				l.start()
+			}
 			l.out.Store(false)
 			if err := <-changed; (err == nil) != (wantGroup != 0) {
 				l.Errorf("chown returns %v", err)

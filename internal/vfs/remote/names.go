@@ -126,10 +126,17 @@ func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.S
 	q := &message.Setattr{Cred: *c, Ino: ino, Set: s, Request: message.EncodeRequestID(c.Call.Request)}
 	var a message.Attr
 	data := vfs.SetAttr{Size: s.Size, Atime: s.Atime, Mtime: s.Mtime, TouchAtime: s.TouchAtime, TouchMtime: s.TouchMtime, Ctime: s.Ctime}
-	if data == (vfs.SetAttr{}) {
+	if data == (vfs.SetAttr{}) || setsOnlyRights(s) {
 		fs.cache.invalidate(ctx, ino, beforeChange)
 		defer fs.cache.invalidate(ctx, ino, afterChange)
-		err := fs.callOnce(ctx, message.OpSetattr, q, &a)
+		o := &onceCall{op: message.OpSetattr, req: q, reply: &a}
+		o.precondition = func(ctx context.Context) error {
+			if o.abandoned {
+				return nil
+			}
+			return fs.Unsaved.deliver(ctx, ino) // the session may have ended while the call waited
+		}
+		_, err := fs.execute(ctx, o)
 		return a.Attr, err
 	}
 	i := fs.acquireInode(ino)
@@ -142,6 +149,12 @@ func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.S
 		err = fs.Unsaved.CommitInode(ctx, ino)
 	}
 	return a.Attr, err
+}
+
+// setsOnlyRights reports whether s is a chmod or chown. A kernel with a write-back cache adds the ctime to those.
+func setsOnlyRights(s vfs.SetAttr) bool {
+	s.Ctime = nil
+	return s != vfs.SetAttr{} && s == vfs.SetAttr{Mode: s.Mode, Uid: s.Uid, Gid: s.Gid}
 }
 
 // setSizeAndTimes sends q as a numbered write. data is the part of it that must be replayed.
