@@ -114,6 +114,9 @@ func (c *Client) Call(ctx context.Context, op uint16, head, data, into []byte) (
 
 // Forward is like Call for a proxy, which does not know the reply's size: alloc supplies the buffer. No other reply is
 // read while alloc runs, so pass Call.ForwardBuffer.
+//
+// If ctx ends with the cause ErrBroken, Forward closes the connection instead of cancelling the call. The proxy's client
+// will resend it, and must not get the cached reply to a cancellation that it never asked for.
 func (c *Client) Forward(ctx context.Context, op uint16, head, data []byte, alloc func(n int) []byte) (Reply, error) {
 	p := &pendingCall{alloc: alloc, done: make(chan struct{})}
 	if err := c.roundTrip(ctx, op, head, data, p); err != nil {
@@ -139,11 +142,14 @@ func (c *Client) roundTrip(ctx context.Context, op uint16, head, data []byte, p 
 	select {
 	case <-p.done:
 	case <-ctx.Done():
+		if forwarded := p.alloc != nil; forwarded && errors.Is(context.Cause(ctx), ErrBroken) {
+			c.failAll(ErrBroken)
+		}
 		if c.abandonCall(f.id) {
 			_ = c.frames.send(frameHeader{kind: kindCancel, id: f.id}, nil, nil)
 			return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for the server")
 		}
-		<-p.done // the reply is being read into the caller's buffer
+		<-p.done // it has failed, or the reply is being read into the caller's buffer
 	}
 	if k := fsapi.KindOf(p.err); p.err != nil && (k == fsapi.Interrupted || k == fsapi.TimedOut) && deadlinePassed(ctx) {
 		<-ctx.Done() // the server's timer fired first, but callers inspect ctx.Err

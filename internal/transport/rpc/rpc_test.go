@@ -158,6 +158,37 @@ func TestPassWithFullPool(t *testing.T) {
 	}
 }
 
+// A server finishes a call whose connection is lost, but not one that is cancelled, so a proxy must keep the two apart.
+func TestForwardKeepsCause(t *testing.T) {
+	for _, cause := range []error{ErrBroken, context.Canceled} {
+		ctx, end := context.WithCancelCause(t.Context())
+		seen := make(chan error, 1)
+		handler := handlerFunc(func(ctx context.Context, _ *Call) (Reply, error) {
+			end(cause)
+			<-ctx.Done()
+			seen <- context.Cause(ctx)
+			return Reply{}, ctx.Err()
+		})
+		a, b := net.Pipe()
+		var serving sync.WaitGroup
+		serving.Go(func() {
+			if s, _, err := Accept(b, Versions{1, 1}, NewPool(4<<20), func(*Server, []byte) (Handler, []byte, error) { return handler, nil, nil }); err == nil {
+				_ = s.Serve(handler) // it ends with the client
+			}
+		})
+		c, _, err := Connect(t.Context(), a, Versions{1, 1}, nil, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = c.Forward(ctx, opWait, nil, nil, func(n int) []byte { return make([]byte, n) })
+		if got := <-seen; !errors.Is(got, cause) || !errors.Is(err, cause) {
+			t.Errorf("after %q, the server sees %q, and Forward returns %q", cause, got, err)
+		}
+		c.Close()
+		serving.Wait()
+	}
+}
+
 func TestNotices(t *testing.T) {
 	var got []string // read and written by turns: a notice comes before the answer after it
 	p := connect(t, func(op uint16, head []byte) { got = append(got, fmt.Sprint(op, string(head))) })
