@@ -17,9 +17,9 @@ var (
 	_ File = (*osFile)(nil)
 )
 
-// OpenFile is os.OpenFile. flag may also take DirectIO.
+// OpenFile is os.OpenFile. flag may also take DirectIO or NoCache.
 func (OS) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
-	f, err := openFile(name, flag, perm)
+	f, err := openFile(name, flag&^NoCache, perm)
 	if err != nil {
 		return nil, err
 	}
@@ -27,7 +27,11 @@ func (OS) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
-	return &osFile{File: f, raw: raw}, nil
+	file := &osFile{File: f, raw: raw}
+	if flag&NoCache != 0 {
+		return newUncachedFile(file), nil
+	}
+	return file, nil
 }
 
 // Remove is os.Remove.
@@ -101,6 +105,21 @@ func (l fileLock) Close() error {
 		_ = raw.Control(flockRelease) // fails only for a closed file, which Close reports
 	}
 	return l.f.Close()
+}
+
+// LockIsStale reports whether the name of a lock no longer leads to the locked file, as after its disk has failed or was
+// unmounted. It does not wake a local disk, since the lock keeps the inode in memory. Only the locks of OS become stale.
+func LockIsStale(lock io.Closer) bool {
+	l, ok := lock.(fileLock)
+	if !ok {
+		return false
+	}
+	named, err := os.Stat(l.f.Name())
+	if err != nil {
+		return true
+	}
+	held, err := l.f.Stat()
+	return err != nil || !os.SameFile(named, held)
 }
 
 // StatFS is statfs(2).

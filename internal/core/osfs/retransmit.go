@@ -70,6 +70,8 @@ func SameFile(a, b fs.FileInfo) bool {
 	return os.SameFile(a, b)
 }
 
-// Leftover reports whether name comes from an NFS client's "silly rename" of a file that was removed while open.
+// Leftover reports whether name comes from the "silly rename", by NFS or libfuse, of a file that was removed while open.
 // Such a file cannot be removed, and disappears when it is closed.
-func Leftover(name string) bool { return strings.HasPrefix(name, ".nfs") }
+func Leftover(name string) bool {
+	return strings.HasPrefix(name, ".nfs") || strings.HasPrefix(name, ".fuse_hidden")
+}
