@@ -21,7 +21,7 @@ const unitPath = "/etc/systemd/system/" + Service
 const unitText = `# Written by 'strake samba enable'. 'strake samba disable' removes it.
 [Unit]
 Description=Strake's users and files for Samba
-After=strake.service
+After=strake.service time-sync.target
 StartLimitIntervalSec=0
 
 [Service]
