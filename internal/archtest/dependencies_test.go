@@ -59,7 +59,7 @@ var dependencies = []dependency{
 	{"golang.org/x/net/publicsuffix", "auth/authority", "host names that are also top-level domains"},
 	{"golang.org/x/oauth2", "backend/object/gcs auth/oidc", "credentials for Google Cloud Storage; the authorization code flow"},
 	{"golang.org/x/sync", "backend/blob vfs/local door/nbd door/thumbnail */session client/s3migrate store/* cluster/*", "errgroup, semaphore, singleflight"},
-	{"golang.org/x/sys/cpu", "core/chunkid", "whether the processor has SHA instructions"},
+	{"golang.org/x/sys/cpu", "core/chunkid store/volumes", "whether the processor has SHA and AES instructions"},
 	{"golang.org/x/sys", "core/host core/mountinfo core/osfs core/sandbox backend/object/provider transport/fuseconn door/fuse door/roam client/fusemount client/mountpoint client/transfer client/volumepath ops/extract", "system calls that package syscall lacks"},
 	{"golang.org/x/term", "core/banner backend/keyring cmd/* client/topscreen", "recognising a terminal, passwords without echo, width of the terminal"},
 	{"golang.org/x/text", "core/namekey vfs client/transfer", "Unicode normalization"},

@@ -139,11 +139,14 @@ type KMS struct {
 	Profile         string `toml:"profile" doc:"aws: profile in that file." default:"default"`
 }
 
+// AutoCipher, in place of a cipher's name, asks for the faster one on the server's processor.
+const AutoCipher = "auto"
+
 // Volume is [volume].
 type Volume struct {
 	Name   string `toml:"name" doc:"Name of the first volume, which commands and the mount use by default."`
 	Policy string `toml:"policy" doc:"Policy of new volumes, such as 'compression=zstd-3 trash=7d'. See docs/guides/policies.md."`
-	Cipher string `toml:"cipher" doc:"aes-256-gcm, xchacha20-poly1305 (faster without AES instructions) or none."`
+	Cipher string `toml:"cipher" doc:"Cipher of new volumes: aes-256-gcm, xchacha20-poly1305, none, or auto for the faster of the first two on this processor. A volume keeps its cipher."`
 	Hash   string `toml:"hash" doc:"Hash that identifies duplicate data: blake3, sha256, or auto for the faster one on this processor. A volume keeps its hash."`
 }
 
@@ -438,7 +441,7 @@ func Default() Config {
 		Data:       Data{PasswordEnv: "STRAKE_PASSWORD"},
 		Engine:     Engine{Kind: "pebble", Cache: 4 << 30, Term: time.Minute},
 		Keys:       Keys{Wrap: "password", Wait: time.Minute},
-		Volume:     Volume{Name: "main", Cipher: "aes-256-gcm", Hash: "auto"},
+		Volume:     Volume{Name: "main", Cipher: AutoCipher, Hash: "auto"},
 		Fuse:       Fuse{AllowOther: true, EntryTimeout: 5 * time.Minute, AttrTimeout: 5 * time.Minute, ReadAhead: 8 << 20},
 		Rest:       Rest{Listen: "127.0.0.1:7420"},
 		WebDAV:     WebDAV{Listen: "auto"},

@@ -122,7 +122,7 @@ func (v *Volume) validate() error {
 	if _, err := policy.Parse(v.Policy); err != nil {
 		return &keyError{"volume.policy", fsapi.Wrap(fsapi.Invalid, err, "volume.policy")}
 	}
-	if _, err := fsapi.ParseCipher(v.Cipher); err != nil {
+	if _, err := fsapi.ParseCipher(v.Cipher); err != nil && v.Cipher != AutoCipher {
 		return &keyError{"volume.cipher", fsapi.Wrap(fsapi.Invalid, err, "volume.cipher")}
 	}
 	if _, err := chunkid.Parse(v.Hash); err != nil {

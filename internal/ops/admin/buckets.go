@@ -129,6 +129,10 @@ func (h *Buckets) newVolume(ctx context.Context) (req *api.VolumeCreate, err err
 	if err != nil {
 		return nil, err
 	}
+	// A bucket is encrypted whenever its directory in the default volume would be.
+	if c, err := fsapi.ParseCipher(h.admin.config.Volume.Cipher); err == nil && c != fsapi.CipherNone {
+		v.Cipher = c.String()
+	}
 	return &api.VolumeCreate{Cipher: v.Cipher, Policy: effective.String(), Normalization: v.Normalization}, nil
 }
 

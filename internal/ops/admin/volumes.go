@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/move"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/chunkid"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/keymutex"
@@ -138,7 +139,7 @@ func (h *Volumes) createVolume(ctx context.Context, req api.VolumeCreate) (api.V
 	h.policyMu.RLock()
 	defer h.policyMu.RUnlock()
 	asked := req.Policy
-	if req.Policy, err = h.withDefaultCopies(ctx, asked); err != nil {
+	if req.Policy, err = h.withDefaultPolicy(ctx, asked); err != nil {
 		return api.Volume{}, fsapi.InField("policy", err)
 	}
 	group, err := h.routes.Choose(ctx, req.Group)
@@ -146,7 +147,7 @@ func (h *Volumes) createVolume(ctx context.Context, req api.VolumeCreate) (api.V
 		return api.Volume{}, err
 	}
 	if group != 0 {
-		err = h.routes.Create(ctx, group, req)
+		err = h.routes.Create(ctx, group, withConfigured(req, &h.config.Volume))
 	} else {
 		err = h.volumes.Create(ctx, req.Name, req.Cipher, req.Hash, req.Policy, meta.Quota{Bytes: req.QuotaBytes, Inodes: req.QuotaInodes})
 		if err == nil && form != vfs.NormalizeNone {
@@ -161,6 +162,18 @@ func (h *Volumes) createVolume(ctx context.Context, req api.VolumeCreate) (api.V
 		return v, err
 	}
 	return v, h.noteExplicit(ctx, v.ID, asked)
+}
+
+// withConfigured fills in the cipher and hash that this server is configured for, since another group's leader has its
+// own configuration. An automatic choice is left to that leader.
+func withConfigured(req api.VolumeCreate, c *config.Volume) api.VolumeCreate {
+	if c.Cipher != config.AutoCipher {
+		req.Cipher = cmp.Or(req.Cipher, c.Cipher)
+	}
+	if c.Hash != chunkid.Auto {
+		req.Hash = cmp.Or(req.Hash, c.Hash)
+	}
+	return req
 }
 
 func (h *Volumes) setNormalization(ctx context.Context, volume, text string) error {

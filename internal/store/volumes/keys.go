@@ -77,11 +77,11 @@ func (vs *Table) finishCreate(ctx context.Context, rec meta.Volume, cipher strin
 	}
 	c := fsapi.CipherNone
 	if rec.Encrypted {
-		if c, err = fsapi.ParseCipher(cipher); err != nil {
+		if c, err = vs.o.chooseCipher(cipher); err != nil {
 			return err
 		}
 		if c == fsapi.CipherNone {
-			c = fsapi.CipherAES256GCM
+			c = fastestCipher()
 		}
 	}
 	if err := vs.o.Keys.AddVolume(rec.ID, c, hash); err != nil {

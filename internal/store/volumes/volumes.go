@@ -259,8 +259,7 @@ func (vs *Table) Create(ctx context.Context, name, cipher, hashName, policyText 
 	if name == "" || strings.ContainsAny(name, "/\x00") || len(name) > fsapi.MaxName {
 		return fsapi.Errorf(fsapi.Invalid, "volume name %q: give 1 to %d bytes without a slash", name, fsapi.MaxName)
 	}
-	cipher = cmp.Or(cipher, vs.o.Config.Volume.Cipher)
-	c, err := fsapi.ParseCipher(cipher)
+	c, err := vs.o.chooseCipher(cipher)
 	if err != nil {
 		return err
 	}

@@ -175,12 +175,12 @@ async function makeVolume() {
       {
         name: 'cipher',
         label: 'Encryption',
-        choices: ['aes-256-gcm', 'xchacha20-poly1305', 'none'],
-        value: 'aes-256-gcm',
+        choices: [['', 'As the server is set up'], 'aes-256-gcm', 'xchacha20-poly1305', 'none'],
+        value: '',
       },
     ],
     command: v =>
-      `strake volume create ${sh(v.name || 'NAME')}${policy(v) ? ' --policy ' + sh(policy(v)) : ''}${v.quota_bytes ? ' --quota-bytes ' + sh(v.quota_bytes) : ''}${v.cipher === 'aes-256-gcm' ? '' : ' --cipher ' + v.cipher}`,
+      `strake volume create ${sh(v.name || 'NAME')}${policy(v) ? ' --policy ' + sh(policy(v)) : ''}${v.quota_bytes ? ' --quota-bytes ' + sh(v.quota_bytes) : ''}${v.cipher ? ' --cipher ' + v.cipher : ''}`,
     go: v =>
       post('admin/volumes', {
         name: v.name,

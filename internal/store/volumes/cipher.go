@@ -1,0 +1,29 @@
+package volumes
+
+import (
+	"cmp"
+	"runtime"
+
+	"golang.org/x/sys/cpu"
+
+	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// chooseCipher returns the cipher of a new volume. An empty name means the configured one.
+func (o *Options) chooseCipher(name string) (fsapi.Cipher, error) {
+	if name = cmp.Or(name, o.Config.Volume.Cipher); name == config.AutoCipher {
+		return fastestCipher(), nil
+	}
+	return fsapi.ParseCipher(name)
+}
+
+// fastestCipher chooses a cipher by the features of this processor, less those that GODEBUG turns off. Go's AES-GCM
+// needs all the features named here, and is many times slower than ChaCha20 if one is missing.
+func fastestCipher() fsapi.Cipher {
+	amd64 := runtime.GOARCH == "amd64" && cpu.X86.HasAES && cpu.X86.HasPCLMULQDQ && cpu.X86.HasSSE41 && cpu.X86.HasSSSE3
+	if amd64 || cpu.ARM64.HasAES && cpu.ARM64.HasPMULL {
+		return fsapi.CipherAES256GCM
+	}
+	return fsapi.CipherXChaCha20
+}
