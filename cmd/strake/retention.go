@@ -49,7 +49,9 @@ func (c *retentionSetCmd) Run(g *globals) error {
 	if end.IsZero() {
 		end = c.For.fromNow().Truncate(time.Second)
 	}
-	return setRetention(g, c.yesFlag, api.RetentionSet{Volume: c.Volume, Path: c.Path, Mode: c.Mode, Until: end, Override: c.Override})
+	return c.For.sendPeriod(func(period time.Duration) error {
+		return setRetention(g, c.yesFlag, api.RetentionSet{Volume: c.Volume, Path: c.Path, Mode: c.Mode, Until: end, For: period, Override: c.Override})
+	})
 }
 
 func setRetention(g *globals, yes yesFlag, req api.RetentionSet) error {

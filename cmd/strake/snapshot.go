@@ -48,6 +48,15 @@ func (f spanFlag) fromNow() time.Time {
 	return time.Now().Add(time.Duration(f))
 }
 
+// sendPeriod calls send with the duration, and again with 0 if the server is older than 0.27.0 and knows only end dates.
+func (f spanFlag) sendPeriod(send func(time.Duration) error) error {
+	err := send(time.Duration(f))
+	if errors.Is(err, fsapi.Invalid) && strings.Contains(err.Error(), `"for_ns"`) {
+		return send(0)
+	}
+	return err
+}
+
 type snapshotCreateCmd struct {
 	Name    string   `arg:"" help:"Name."`
 	Volume  string   `help:"Volume." short:"V"`
@@ -55,7 +64,11 @@ type snapshotCreateCmd struct {
 }
 
 func (c *snapshotCreateCmd) Run(g *globals) error {
-	s, err := g.client().CreateSnapshot(g.ctx, api.SnapshotCreate{Volume: c.Volume, Name: c.Name, Until: c.KeepFor.fromNow()})
+	var s api.Snapshot
+	err := c.KeepFor.sendPeriod(func(period time.Duration) (err error) {
+		s, err = g.client().CreateSnapshot(g.ctx, api.SnapshotCreate{Volume: c.Volume, Name: c.Name, Until: c.KeepFor.fromNow(), For: period})
+		return err
+	})
 	if err != nil {
 		return err
 	}

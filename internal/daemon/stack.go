@@ -108,6 +108,8 @@ func (s *stack) storeLeader() *store.Leader {
 		Apart:  t.Apart(func(tier string) int { return leader.Storing(s.nodes, tier) }),
 		Voters: func() int { return len(t.RaftNode().Status().Members.Voters) },
 		Term:   func() uint64 { return s.nodes.Fence() },
+
+		Stepped: s.part.Host.Stepped(),
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"log/slog"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -147,6 +148,78 @@ func TestWrongDateDeletesNothing(t *testing.T) {
 			d.date.SetOffset(right)
 			if at := d.write("after it").Btime; at.Sub(d.date.Now()).Abs() > time.Hour {
 				t.Errorf("a new file is dated %v", at)
+			}
+		})
+	}
+}
+
+// lockForAWeek locks a file by policy, and a snapshot. The result reports how many of the changes that they forbid were
+// refused, of all.
+func (d *datedStore) lockForAWeek() func() (refused, all int) {
+	const week = 7 * 24 * time.Hour
+	ctx, fs := d.t.Context(), d.v.Local
+	dir, err := fs.Batch(ctx, fsapi.Root, []vfs.Op{{Kind: vfs.OpMkdir, Path: "dir"}, {Kind: vfs.OpPut, Path: "dir/f"}})
+	d.must(err)
+	file := dir[1].Ino
+	d.must(fs.Setxattr(ctx, fsapi.Root, dir[0].Ino, vfs.PolicyXattr, []byte("retention=compliance:7d"), 0))
+	_, err = fs.Setattr(ctx, fsapi.Root, file, vfs.SetAttr{Mode: new(uint32(0o444))})
+	d.must(err)
+	r, err := fs.Retention(ctx, file)
+	r.Until = r.Until.Add(time.Second) // an extension to a date must not end the period
+	d.must(errors.Join(err, fs.SetRetention(ctx, fsapi.Root, file, r, policy.Override{})))
+	_, err = fs.CreateSnapshot(ctx, fsapi.Root, vfs.Snapshot{Name: "kept", Until: d.s.store.Meta.RetentionNow().Add(week), Period: week})
+	d.must(err)
+	return func() (refused, all int) {
+		fs := d.v.Local
+		for _, hold := range []string{" hold=on", " hold=off"} { // which must not disturb the period
+			text, err := fs.Getxattr(ctx, fsapi.Root, file, fsapi.RetentionXattr)
+			d.must(err)
+			d.must(fs.Setxattr(ctx, fsapi.Root, file, fsapi.RetentionXattr, []byte(strings.TrimSuffix(string(text), " hold=on")+hold), 0))
+		}
+		_, moveErr := fs.Batch(ctx, fsapi.Root, []vfs.Op{{Kind: vfs.OpRename, Path: "dir", To: "moved"}})
+		errs := []error{
+			moveErr, d.s.store.Meta.CheckVolumeDeletable(ctx, d.v.ID), fs.DeleteSnapshot(ctx, fsapi.Root, "kept"),
+			fs.SetRetention(ctx, fsapi.Root, file, policy.Retained{Mode: policy.Compliance, Until: d.date.Now().AddDate(0, 0, -1)}, policy.Override{}),
+			fs.Unlink(ctx, fsapi.Root, dir[0].Ino, "f"),
+		}
+		for _, err := range errs {
+			if errors.Is(err, fsapi.Immutable) {
+				refused++
+			} else {
+				d.must(err)
+			}
+		}
+		return refused, len(errs)
+	}
+}
+
+// TestLocksDoNotBeginInThePast: a machine without a clock battery was off for ten days.
+func TestLocksDoNotBeginInThePast(t *testing.T) {
+	t.Parallel()
+	const day = 24 * time.Hour
+	for name, c := range map[string]struct{ atStart, atLock time.Duration }{
+		"corrected before the lock": {0, 10 * day},
+		"date of the shutdown":      {0, 0},
+		"1970":                      {time.Until(time.Unix(60, 0)), time.Until(time.Unix(60, 0))},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := &datedStore{t: t, cfg: config.Default()}
+			d.cfg.Data.Dir = t.TempDir()
+			d.restart(0)
+			defer func() { d.must(d.s.close(t.Context())) }()
+			d.restart(c.atStart)
+			d.date.SetOffset(c.atLock)
+			try := d.lockForAWeek()
+			d.date.SetOffset(10 * day)
+			d.restart(16 * day)
+			d.must(meta.AcceptDate(t.Context(), d.s.store.Meta))
+			if refused, all := try(); refused != all {
+				t.Fatalf("after six days, only %d of %d changes are refused", refused, all)
+			}
+			d.restart(17*day + time.Hour)
+			d.must(meta.AcceptDate(t.Context(), d.s.store.Meta))
+			if refused, _ := try(); refused != 0 {
+				t.Errorf("after seven days, %d changes are refused", refused)
 			}
 		})
 	}

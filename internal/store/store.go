@@ -96,6 +96,8 @@ type Leader struct {
 	Voters func() int
 	// Term returns the number of the term.
 	Term func() uint64
+	// Stepped is age.Options.Stepped.
+	Stepped time.Duration
 }
 
 // Store is an open store: every layer below the doors. OpenMeta, OpenData and OpenVolumes fill its
@@ -197,7 +199,7 @@ func (n *Store) OpenMeta(ctx context.Context, mode datadir.Mode) (err error) {
 	}
 	o.ReadCacheBytes = int(n.Config.Buffer(meta.DefaultReadCacheBytes, 1<<20))
 	if l := n.o.Leader; l != nil {
-		o.MinTime = l.After()
+		o.MinTime, o.Stepped = l.After(), l.Stepped
 	}
 	openMeta := meta.Open
 	if n.Follower != nil {
@@ -492,6 +494,9 @@ func (n *Store) Close(ctx context.Context) error {
 	if n.stop != nil {
 		if n.o.Leader == nil || n.Fenced() == nil { // else the next leader uploads them
 			n.Upkeep.UploadHeld(ctx)
+		}
+		if n.o.Leader == nil && n.Follower == nil && !n.Drives.Guard.ReadOnly() {
+			errs = append(errs, meta.SaveDateCorrection(ctx, n.Meta))
 		}
 		n.stop()
 		n.background.Wait()

@@ -289,7 +289,8 @@ const (
 	OpSymlink OpKind = 7 // Path points to Target
 	OpMknod   OpKind = 8 // Path is of Type, with Rdev: a device, FIFO or socket
 	// OpXattr sets the extended attribute To, which begins with "user.", of Path to Data. Only RoleVersionOwner may set
-	// RetentionXattr this way, on a file that has none; an earlier release refuses that with fsapi.Invalid.
+	// RetentionXattr this way, on a file that has none; an earlier release refuses that with fsapi.Invalid. Target
+	// may then hold policy.Retained.Period, as time.Duration prints it; earlier releases ignore that.
 	OpXattr OpKind = 9
 )
 

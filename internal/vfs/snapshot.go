@@ -14,6 +14,8 @@ type Snapshot struct {
 	Created time.Time
 	// Until protects it from deletion before that time; zero: unprotected.
 	Until time.Time
+	// Period is given with a new snapshot whose Until was computed as now plus Period: see policy.Retained.
+	Period time.Duration
 	// Auto means that a schedule created it, or an operation did to allow an undo.
 	Auto bool
 	// Deleting says that its space is being released.

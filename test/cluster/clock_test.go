@@ -7,6 +7,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/test/harness"
 )
 
 // TestClockIsWrong: a home whose clock is wrong lets another node be it, and is not the home again until its
@@ -86,4 +89,55 @@ func TestOnlyRightClockCannotLead(t *testing.T) {
 		}
 		return ""
 	})
+}
+
+// TestLocksSurviveCorrectedClocks: all nodes have booted ten days behind. The leader is the last to get the right date, so
+// it steps down without having seen a jump.
+func TestLocksSurviveCorrectedClocks(t *testing.T) {
+	harness.NightlyOnly(t)
+	const behind = 10 * 24 * time.Hour
+	n := newNetwork(t, "wrongclock")
+	harness.Tool(t, "curl")
+	all := []*machine{n.machine(), n.machine(), n.machine()}
+	for _, m := range all {
+		m.config(doors)
+	}
+	all[0].start()
+	all[0].run("cluster", "init")
+	all[1].join(all[0])
+	all[2].join(all[0])
+	all[0].safe()
+	old := n.voters(3, all...)
+	old.serving(all...)
+	others := slices.DeleteFunc(slices.Clone(all), func(m *machine) bool { return m == old })
+	old.run("user", "create", "ann", "--policy", "readwrite")
+	key := told[api.AccessKey](old, "access-key", "create", "ann")
+	c := web{n.machine(), key.ID + ":" + key.Secret}
+	c.want("200", old, "/vault", "-X", "PUT", "-H", "x-amz-bucket-object-lock-enabled: true")
+	c.want("200", old, "/vault?object-lock=", "-X", "PUT", "--data-binary", "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>"+
+		"<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>7</Days></DefaultRetention></Rule></ObjectLockConfiguration>")
+	c.want("200", others[0], "/vault/object", "-X", "PUT", "--data-binary", "records")
+	old.run("put", n.file(10), "/period")
+	old.run("put", n.file(10), "/date")
+	old.run("retention", "set", "/period", "--mode", "compliance", "--for", "7d", "--yes")
+	old.run("retention", "set", "/date", "--mode", "compliance", "--until", time.Now().AddDate(0, 0, 7).Format(time.RFC3339), "--yes")
+	old.run("snapshot", "create", "kept", "--keep-for", "7d")
+
+	others[0].clock(behind)
+	others[1].clock(behind)
+	leader := old
+	n.until("another node leads", func() string {
+		if leader, _ = n.home(all...); leader == old {
+			return "it is the same"
+		}
+		return ""
+	})
+	old.clock(behind)
+	leader.run("clock", "accept", "--yes")
+	for path, want := range map[string]bool{"/vault/object": true, "/period": true, "/date": false} {
+		if r := told[api.Retention](leader, "retention", "show", path); r.Active != want {
+			t.Errorf("%s: %+v", path, r)
+		}
+	}
+	leader.refused("is kept until", "snapshot", "remove", "kept")
 }

@@ -136,7 +136,7 @@ func (f *fileSearch) searchSnapshots(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	list, err := readSnapshots(f.r, f.volume.ID)
+	list, err := readSnapshots(f.r, f.volume.ID, f.s.Ages())
 	f.sums = map[fsapi.Ino]AffectedFile{}
 	for _, s := range list {
 		if err == nil && !s.Deleting {

@@ -20,8 +20,8 @@ const (
 // Ages reads the clock that decides every deletion by age, and the end of retention (D29).
 func (s *Store) Ages() age.Reading { return s.ages.Read() }
 
-// RetentionNow returns the time at which a retention period begins: see age.Reading.Steady.
-func (s *Store) RetentionNow() time.Time { return timeOf(s.Ages().Steady.UnixNano()) }
+// RetentionNow returns the time at which a retention period begins: see age.Reading.Start.
+func (s *Store) RetentionNow() time.Time { return timeOf(s.Ages().Start().UnixNano()) }
 
 // AcceptDate durably declares the machine's date right: see age.Clock.Accept.
 func AcceptDate(ctx context.Context, s *Store) error {
@@ -31,9 +31,41 @@ func AcceptDate(ctx context.Context, s *Store) error {
 	})
 }
 
+// SaveDateCorrection durably stores the age clock if the date has jumped forward since the last call. Call it regularly:
+// after a restart, a jump that no transaction has followed would look like downtime. Safe for concurrent use.
+func SaveDateCorrection(ctx context.Context, s *Store) error {
+	epoch := s.Ages().Epoch
+	if epoch == s.savedEpoch.Load() {
+		return nil
+	}
+	err := s.update(ctx, kv.UpdateOptions{Sync: true}, func(w kv.Tx) error { return putAges(w, s.ages) })
+	if err == nil {
+		s.savedEpoch.Store(epoch)
+	}
+	return err
+}
+
+// encodePeriod returns nil for the zero period.
+func encodePeriod(p age.Period) []byte {
+	if p == (age.Period{}) {
+		return nil
+	}
+	return putUint(putUint(putUint(nil, p.Epoch), uint64(p.Ends)), uint64(p.Lag))
+}
+
+// decodePeriod returns the zero period for an empty or malformed value. The lock then ends at its stored date.
+func decodePeriod(v []byte) age.Period {
+	d := decoder{b: v}
+	p := age.Period{Epoch: d.uint(), Ends: time.Duration(d.atMost(math.MaxInt64)), Lag: time.Duration(d.atMost(math.MaxInt64))}
+	if !d.done() {
+		return age.Period{}
+	}
+	return p
+}
+
 // startAges continues the stored clock.
-func (s *Store) startAges(r kv.Reader, uptime func() time.Duration) error {
-	o := age.Options{Clock: s.clock, Uptime: uptime}
+func (s *Store) startAges(r kv.Reader, opts *Options) error {
+	o := age.Options{Clock: s.clock, Uptime: opts.Uptime, Stepped: opts.Stepped}
 	v, _, err := r.Get(namedKey(tabSetting, retentionClockSetting))
 	if err != nil {
 		return err
@@ -46,6 +78,7 @@ func (s *Store) startAges(r kv.Reader, uptime func() time.Duration) error {
 		return err
 	}
 	s.ages = age.New(o)
+	s.savedEpoch.Store(s.Ages().Epoch) // the next start would derive it again
 	return nil
 }
 

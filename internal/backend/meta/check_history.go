@@ -69,7 +69,7 @@ func (c *volumeCheck) checkSnapshotRecord(ref snapRef) error {
 		c.reportf(ProblemHistory, recreateSnapshotRecord(ref), "the volume lists snapshot %d, which has no record", ref.id)
 		return nil
 	}
-	s, err := readSnapshot(c.tx.r, c.tx.vol, ref)
+	s, err := readSnapshot(c.tx.r, c.tx.vol, ref, c.tx.s.Ages())
 	if err != nil || ref.deleting {
 		return c.reportCorrupt(err)
 	}
@@ -103,7 +103,7 @@ func (c *volumeCheck) checkSnapshotNames(known map[fsapi.SnapshotID]snapRef) err
 		d := decoder{b: v}
 		ref, ok := known[fsapi.SnapshotID(d.u32())]
 		if ok = ok && d.done() && !ref.deleting; ok {
-			s, err := readSnapshot(c.tx.r, c.tx.vol, ref)
+			s, err := readSnapshot(c.tx.r, c.tx.vol, ref, c.tx.s.Ages())
 			if fsapi.KindOf(err) == fsapi.Corrupt {
 				return nil // reported before
 			}

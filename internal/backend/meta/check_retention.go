@@ -16,11 +16,11 @@ func (c *volumeCheck) checkRetentionIndex() error {
 			return c.reportCorrupt(err)
 		}
 		if err == nil {
-			r, rerr := c.tx.Retention(in)
+			l, rerr := readLock(c.tx, in)
 			if rerr != nil {
 				return c.reportCorrupt(rerr)
 			}
-			if in.Flags&HasRetention != 0 && bytes.Equal(k, retentionKey(c.tx.vol, r, ino)) {
+			if in.Flags&HasRetention != 0 && bytes.Equal(k, retentionKey(c.tx.vol, l.stored, ino)) {
 				return nil
 			}
 		}
@@ -38,11 +38,11 @@ func (c *volumeCheck) checkRetentionIndexed(in *Inode) error {
 	if in.Flags&HasRetention == 0 || c.tx.inSnapshotView {
 		return nil
 	}
-	r, err := c.tx.Retention(in)
+	l, err := readLock(c.tx, in)
 	if err != nil {
 		return c.reportCorrupt(err)
 	}
-	key := retentionKey(c.tx.vol, r, in.Ino)
+	key := retentionKey(c.tx.vol, l.stored, in.Ino)
 	ok, err := c.hasKey(key)
 	if err == nil && !ok {
 		c.reportf(ProblemIndex, putKey(key), "inode %d is under retention but is missing from the retention index", in.Ino)

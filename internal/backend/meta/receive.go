@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/kv"
@@ -406,18 +405,12 @@ func (t *treeState) appendSurplus(lo, hi, last []byte, keep map[string]bool, lim
 	})
 }
 
-// legalHoldPeriod stands in for the unlimited duration of a legal hold.
-const legalHoldPeriod = 100 * 365 * 24 * time.Hour
-
 // RetainedUntil returns when the last retention in a volume ends, or zero if no file is retained.
 func (s *Store) RetainedUntil(ctx context.Context, vol fsapi.VolumeID) (until time.Time, err error) {
-	now := s.Ages().Earliest()
 	err = s.View(ctx, vol, func(tx *Tx) error {
-		from := be64(volKey(nil, tabRetention, vol), uint64(now.UnixNano())+1)
-		return tx.r.Scan(from, prefixEnd(nil, from[:volKeyLen]), func(k, _ []byte) (bool, error) {
-			until = now.Add(legalHoldPeriod)
-			if end := keyU64(k, volKeyLen); end <= math.MaxInt64 {
-				until = timeOf(int64(end))
+		return s.scanRetention(tx.r, vol, nil, func(e retentionEntry) (bool, error) {
+			if e.active && e.until.After(until) {
+				until = e.until
 			}
 			return true, nil
 		})

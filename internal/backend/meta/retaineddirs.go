@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"bytes"
 	"math"
 	"sync"
 
@@ -144,20 +145,23 @@ func (tx *Tx) IndexRetained() (complete bool, err error) {
 	if f.complete {
 		return true, nil
 	}
-	from, to := tx.s.retainedRange(tx.vol)
-	if f.next != nil {
-		from = f.next
-	}
-	keys, next, err := listKeys(tx.peek, from, to, filterStep)
+	var retained []fsapi.Ino
+	var next []byte
+	seen := 0
+	err = tx.s.scanRetention(tx.peek, tx.vol, f.next, func(e retentionEntry) (bool, error) {
+		if seen++; seen > filterStep {
+			next = bytes.Clone(e.key)
+		} else if e.active {
+			retained = append(retained, e.ino)
+		}
+		return next == nil, nil
+	})
 	if err != nil {
 		return false, err
 	}
 	a := ancestors{tx, tx.peek, map[fsapi.Ino]bool{}}
-	for _, k := range keys {
-		if len(k) != retentionKeyLen {
-			return false, corrupt(k, "bad key")
-		}
-		if err := a.add(fsapi.Ino(keyU64(k, volKeyLen+8))); err != nil {
+	for _, ino := range retained {
+		if err := a.add(ino); err != nil {
 			return false, err
 		}
 	}

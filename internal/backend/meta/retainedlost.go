@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/core/policy"
@@ -49,7 +50,7 @@ func (l *RetainedLoss) add(path, volume, protection string) {
 func RetainedLostByRestore(ctx context.Context, present, older kv.Engine) (loss RetainedLoss, err error) {
 	s, was := newStore(present, Options{}), newStore(older, Options{})
 	err = present.View(ctx, func(now kv.Reader) error {
-		if err := s.startAges(now, nil); err != nil {
+		if err := s.startAges(now, &Options{}); err != nil {
 			return err
 		}
 		was.ages = s.ages
@@ -87,16 +88,14 @@ func (s *Store) RetainedLostByRollback(ctx context.Context, vol fsapi.VolumeID, 
 // compareRetained adds the retained files of a volume that an older state lacks. older returns a
 // new Tx of that state, or nil for an empty one.
 func (s *Store) compareRetained(ctx context.Context, r kv.Reader, rec *volumeRecord, loss *RetainedLoss, older func() (*Tx, error)) error {
-	from, to := s.retainedRange(rec.ID)
-	return r.Scan(from, to, func(k, _ []byte) (bool, error) {
+	return s.scanRetention(r, rec.ID, nil, func(e retentionEntry) (bool, error) {
 		if err := ctx.Err(); err != nil {
 			return false, fsapi.Wrap(fsapi.KindOf(err), err, "compare the files under retention")
 		}
-		if len(k) != retentionKeyLen {
-			return false, corrupt(k, "bad key")
+		if !e.active {
+			return true, nil
 		}
-		ino := fsapi.Ino(keyU64(k, volKeyLen+8))
-		now, err := readRetained(s.newReadTx(rec.ID, r), ino)
+		now, err := readRetained(s.newReadTx(rec.ID, r), e.ino)
 		if err != nil || now == nil {
 			return true, err
 		}
@@ -104,9 +103,9 @@ func (s *Store) compareRetained(ctx context.Context, r kv.Reader, rec *volumeRec
 		if err != nil {
 			return false, err
 		}
-		then, err := readRetained(tx, ino)
-		if err == nil && !now.preservedBy(then, s.Ages().Earliest()) {
-			loss.add(now.paths[0], rec.Name, protectionText(now.retention))
+		then, err := readRetained(tx, e.ino)
+		if err == nil && !now.preservedBy(then, s.Ages()) {
+			loss.add(now.paths[0], rec.Name, protectionText(now.lock.effective(s.Ages())))
 		}
 		return true, err
 	})
@@ -114,17 +113,18 @@ func (s *Store) compareRetained(ctx context.Context, r kv.Reader, rec *volumeRec
 
 // compareLockedSnapshots adds the locked snapshots that the older state lacks or unlocks earlier.
 func (s *Store) compareLockedSnapshots(now, then kv.Reader, rec *volumeRecord, loss *RetainedLoss) error {
-	all, err := readSnapshots(now, rec.ID)
+	date := s.Ages()
+	all, err := readSnapshots(now, rec.ID, date)
 	if err != nil {
 		return err
 	}
-	older, err := readSnapshots(then, rec.ID)
+	older, err := readSnapshots(then, rec.ID, date)
 	if err != nil && !errors.Is(err, fsapi.NotExist) {
 		return err
 	}
 	for _, snap := range all {
 		same := func(o Snapshot) bool { return o.ID == snap.ID && !o.Until.Before(snap.Until) }
-		if s.Ages().Earliest().Before(snap.Until) && !slices.ContainsFunc(older, same) {
+		if date.Earliest().Before(snap.Until) && !slices.ContainsFunc(older, same) {
 			loss.add("/.strake/snapshots/"+snap.Name, rec.Name, "kept until "+snap.Until.UTC().Format(time.RFC3339))
 		}
 	}
@@ -133,9 +133,9 @@ func (s *Store) compareLockedSnapshots(now, then kv.Reader, rec *volumeRecord, l
 
 // retainedFile holds the properties of a file that retention protects.
 type retainedFile struct {
-	attr      fsapi.Attr
-	paths     []string // at least one
-	retention policy.Retained
+	attr  fsapi.Attr
+	paths []string // at least one
+	lock  fileLock
 }
 
 // readRetained returns nil if tx is nil or the inode has no name in it.
@@ -154,16 +154,16 @@ func readRetained(tx *Tx, ino fsapi.Ino) (*retainedFile, error) {
 	if f.paths, err = tx.pathsOf(in); err != nil || in.Nlink == 0 || len(f.paths) == 0 {
 		return nil, err
 	}
-	f.retention, err = tx.Retention(in)
+	f.lock, err = readLock(tx, in)
 	return f, err
 }
 
 // preservedBy reports whether old is the same file at the same paths, and protected at least as well.
-func (f *retainedFile) preservedBy(old *retainedFile, now time.Time) bool {
+func (f *retainedFile) preservedBy(old *retainedFile, now age.Reading) bool {
 	if old == nil || old.attr.Size != f.attr.Size || !old.attr.Mtime.Equal(f.attr.Mtime) || !slices.Equal(old.paths, f.paths) {
 		return false
 	}
-	want, have := f.retention, old.retention
+	want, have := f.lock.stored, old.lock.stored
 	timed := !have.Until.Before(want.Until) && (have.Mode == want.Mode || have.Mode == policy.Compliance)
-	return (have.Hold || !want.Hold) && (timed || !want.Timed(now))
+	return (have.Hold || !want.Hold) && (timed || !f.lock.effective(now).Timed(now.Earliest()))
 }

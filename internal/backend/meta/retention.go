@@ -5,34 +5,72 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// Retention returns a file's WORM retention and legal hold, or zero if it has neither.
+// fileLock is a file's retention as it is stored: the attribute, and the value of its key in the retention index.
+type fileLock struct {
+	stored policy.Retained
+	period age.Period
+}
+
+// effective returns the retention with its end moved by the corrections of the date.
+func (l fileLock) effective(now age.Reading) policy.Retained {
+	r := l.stored
+	r.Until = now.End(r.Until, l.period)
+	return r
+}
+
+// Retention returns a file's WORM retention and legal hold, or zero if it has neither. Until is as age.Reading.End
+// returns it, except in a snapshot.
 func (tx *Tx) Retention(in *Inode) (policy.Retained, error) {
 	if in.Flags&HasRetention == 0 {
 		return policy.Retained{}, nil
 	}
+	l, err := readLock(tx, in)
+	return l.effective(tx.s.Ages()), err
+}
+
+// readLock returns zero for a file without retention.
+func readLock(tx *Tx, in *Inode) (fileLock, error) {
+	if in.Flags&HasRetention == 0 {
+		return fileLock{}, nil
+	}
 	key := xattrKey(nil, tx.vol, in.Ino, fsapi.RetentionXattr)
 	v, ok, err := tx.r.Get(key)
 	if err != nil {
-		return policy.Retained{}, err
+		return fileLock{}, err
 	}
 	if !ok {
-		return policy.Retained{}, corrupt(key, "the inode is flagged as retained, but its retention record is missing")
+		return fileLock{}, corrupt(key, "the inode is flagged as retained, but its retention record is missing")
 	}
-	r, err := policy.ParseRetained(string(v))
+	return decodeLock(tx, in.Ino, v)
+}
+
+// decodeLock parses a file's retention attribute, and looks up its period.
+func decodeLock(tx *Tx, ino fsapi.Ino, attr []byte) (fileLock, error) {
+	r, err := policy.ParseRetained(string(attr))
 	if err != nil {
-		err = corrupt(key, "bad retention")
+		return fileLock{}, corrupt(xattrKey(nil, tx.vol, ino, fsapi.RetentionXattr), "bad retention")
 	}
-	return r, err
+	if r.Mode == "" || tx.inSnapshotView { // snapshots have no retention index
+		return fileLock{stored: r}, nil
+	}
+	v, _, err := tx.r.Get(retentionKey(tx.vol, r, ino))
+	return fileLock{r, decodePeriod(v)}, err
 }
 
 // CheckMutable returns fsapi.Immutable if an inode is under retention or legal hold.
 func (tx *Tx) CheckMutable(in *Inode) error {
-	r, err := tx.Retention(in)
-	if err != nil || in.Flags&HasRetention == 0 || !r.Active(tx.s.Ages().Earliest()) {
+	if in.Flags&HasRetention == 0 {
+		return nil
+	}
+	l, err := readLock(tx, in)
+	now := tx.s.Ages()
+	r := l.effective(now)
+	if err != nil || !r.Active(now.Earliest()) {
 		return err
 	}
 	return errRetained(in.Ino, r)
@@ -59,15 +97,17 @@ func (tx *Tx) SetRetention(in *Inode, r policy.Retained, override bool) error {
 	case in.Type != fsapi.TypeRegular || in.Nlink == 0:
 		return fsapi.Errorf(fsapi.Invalid, "inode %d is not a regular file with a name: it cannot be under retention", in.Ino)
 	}
-	old, err := tx.Retention(in)
+	old, err := readLock(tx, in)
 	if err != nil {
 		return err
 	}
-	if err := tx.s.checkRetentionChange(in.Ino, old, r, override); err != nil {
+	now := tx.s.Ages()
+	next, err := old.change(in.Ino, r, override, now)
+	if err != nil {
 		return err
 	}
 	if in.Flags&HasRetention != 0 {
-		tx.w.Delete(retentionKey(tx.vol, old, in.Ino))
+		tx.w.Delete(retentionKey(tx.vol, old.stored, in.Ino))
 	}
 	key := xattrKey(nil, tx.vol, in.Ino, fsapi.RetentionXattr)
 	if r == (policy.Retained{}) {
@@ -83,28 +123,34 @@ func (tx *Tx) SetRetention(in *Inode, r policy.Retained, override bool) error {
 		if err := tx.markRetained(in.Ino, 0); err != nil {
 			return err
 		}
-		tx.w.Put(key, []byte(r.String()))
-		tx.w.Put(retentionKey(tx.vol, r, in.Ino), nil)
+		tx.w.Put(key, []byte(next.stored.String()))
+		tx.w.Put(retentionKey(tx.vol, next.stored, in.Ino), encodePeriod(next.period))
 		in.Flags |= HasRetention | HasXattr
 	}
-	tx.w.Put(namedKey(tabSetting, retentionClockSetting), putUint(nil, uint64(tx.s.RetentionNow().UnixNano())))
+	tx.w.Put(namedKey(tabSetting, retentionClockSetting), putUint(nil, uint64(now.Start().UnixNano())))
 	tx.touchCtime(in)
 	tx.putInode(in)
 	return nil
 }
 
-func (s *Store) checkRetentionChange(ino fsapi.Ino, old, r policy.Retained, override bool) error {
-	if !old.Timed(s.Ages().Earliest()) {
-		return nil
+// change returns the lock that setting r results in, or fsapi.Immutable.
+func (l fileLock) change(ino fsapi.Ino, r policy.Retained, override bool, now age.Reading) (fileLock, error) {
+	old, next := l.effective(now), fileLock{r, now.Begin(r.Period, r.Until)}
+	// A caller that changes only the hold or the mode passes back the end that it has read.
+	if r.Mode != "" && r.Period == 0 && (r.Until.Equal(old.Until) || r.Until.Equal(l.stored.Until)) {
+		next.stored.Until, next.period = l.stored.Until, l.period
 	}
-	longer := !r.Until.Before(old.Until)
+	// The stored ends count too, because a jump of the date may be taken back.
+	longer := !next.effective(now).Until.Before(old.Until) && !next.stored.Until.Before(l.stored.Until)
 	switch {
-	case old.Mode == policy.Compliance && (r.Mode != policy.Compliance || !longer):
-		return errRetained(ino, policy.Retained{Mode: old.Mode, Until: old.Until})
-	case old.Mode == policy.Governance && !override && (r.Mode == "" || !longer):
-		return errRetained(ino, policy.Retained{Mode: old.Mode, Until: old.Until})
+	case !old.Timed(now.Earliest()):
+	case old.Mode == policy.Compliance && (r.Mode != policy.Compliance || !longer),
+		old.Mode == policy.Governance && !override && (r.Mode == "" || !longer):
+		return l, errRetained(ino, policy.Retained{Mode: old.Mode, Until: old.Until})
+	case longer && r.Mode != "" && r.Period == 0: // the later date may turn out to lie within the period
+		next.period = l.period
 	}
-	return nil
+	return next, nil
 }
 
 // retentionKey returns a file's key in the retention index, which is ordered by expiry. Legal holds sort last.
@@ -126,9 +172,9 @@ func (tx *Tx) unindexRetention(in *Inode) error {
 	if in.Flags&HasRetention == 0 {
 		return nil
 	}
-	r, err := tx.Retention(in)
+	l, err := readLock(tx, in)
 	if err == nil {
-		tx.w.Delete(retentionKey(tx.vol, r, in.Ino))
+		tx.w.Delete(retentionKey(tx.vol, l.stored, in.Ino))
 	}
 	return err
 }
@@ -142,21 +188,43 @@ func (tx *Tx) updateXattrFlag(in *Inode) error {
 	return err
 }
 
-// retainedRange returns the key range of a volume's unexpired retentions.
-func (s *Store) retainedRange(vol fsapi.VolumeID) (from, to []byte) {
-	from = be64(volKey(nil, tabRetention, vol), uint64(s.Ages().Earliest().UnixNano())+1)
-	return from, prefixEnd(nil, from[:volKeyLen])
+// legalHoldPeriod stands in for the unlimited duration of a legal hold.
+const legalHoldPeriod = 100 * 365 * 24 * time.Hour
+
+// retentionEntry is an entry of the retention index.
+type retentionEntry struct {
+	key    []byte // valid during the scan's callback
+	ino    fsapi.Ino
+	until  time.Time // effective
+	active bool
 }
 
-// firstRetained returns the retained file that expires first, or 0 if there is none.
-func (s *Store) firstRetained(r kv.Reader, vol fsapi.VolumeID) (found fsapi.Ino, err error) {
-	from, to := s.retainedRange(vol)
-	err = r.Scan(from, to, func(k, _ []byte) (bool, error) {
+// scanRetention calls fn for a volume's retention index, from the key from (nil: the first), until fn returns false. It
+// cannot seek past the stored dates that are over, because a correction of the date may have moved any of them.
+func (s *Store) scanRetention(r kv.Reader, vol fsapi.VolumeID, from []byte, fn func(retentionEntry) (bool, error)) error {
+	now, all := s.Ages(), volKey(nil, tabRetention, vol)
+	if from == nil {
+		from = all
+	}
+	return r.Scan(from, prefixEnd(nil, all), func(k, v []byte) (bool, error) {
 		if len(k) != retentionKeyLen {
 			return false, corrupt(k, "bad key")
 		}
-		found = fsapi.Ino(keyU64(k, volKeyLen+8))
-		return false, nil
+		until := now.Earliest().Add(legalHoldPeriod)
+		if end := keyU64(k, volKeyLen); end <= math.MaxInt64 {
+			until = now.End(timeOf(int64(end)), decodePeriod(v))
+		}
+		return fn(retentionEntry{k, fsapi.Ino(keyU64(k, volKeyLen+8)), until, until.After(now.Earliest())})
+	})
+}
+
+// firstRetained returns the retained file with the earliest stored end, or 0 if there is none.
+func (s *Store) firstRetained(r kv.Reader, vol fsapi.VolumeID) (found fsapi.Ino, err error) {
+	err = s.scanRetention(r, vol, nil, func(e retentionEntry) (bool, error) {
+		if e.active {
+			found = e.ino
+		}
+		return !e.active, nil
 	})
 	return found, err
 }

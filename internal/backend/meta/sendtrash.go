@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -30,7 +31,7 @@ func newRemovalWalk(present kv.Reader, vol fsapi.VolumeID, from fsapi.SnapshotID
 	if from == 0 {
 		return &removalWalk{live: present}, nil
 	}
-	s, err := snapshotByID(present, vol, from)
+	s, err := snapshotByID(present, vol, from, age.Reading{}) // its lock does not matter
 	return &removalWalk{live: present, since: max(s.Created.Add(-removalOverlap).UnixNano(), 0)}, err
 }
 

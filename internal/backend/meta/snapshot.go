@@ -3,10 +3,12 @@ package meta
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -18,6 +20,8 @@ type Snapshot struct {
 	Created time.Time
 	// Until locks the snapshot against deletion before that time. Zero means no lock.
 	Until time.Time
+	// Period is given with a new snapshot whose Until was computed as now plus Period: see policy.Retained.
+	Period time.Duration
 	// Auto is set if a schedule created it, or an operation as its undo point.
 	Auto bool
 	// Deleting is set from DeleteSnapshot until ReclaimSnapshots has finished.
@@ -112,7 +116,7 @@ func checkSnapshotName(name string) error {
 	return nil
 }
 
-// CreateSnapshot durably creates a snapshot with the Name, Until and Auto of snap. It takes constant time and blocks
+// CreateSnapshot durably creates a snapshot with the Name, Until, Period and Auto of snap. It takes constant time and blocks
 // the volume's other Updates. It returns fsapi.Exist if the name is taken, and TooBig or NoSpace at a limit.
 func (s *Store) CreateSnapshot(ctx context.Context, vol fsapi.VolumeID, snap Snapshot) (Snapshot, error) {
 	snap.Created = s.now()
@@ -132,7 +136,8 @@ func (s *Store) ImportSnapshot(ctx context.Context, vol fsapi.VolumeID, snap Sna
 	if err := s.reserveNumbers(ctx, v, numbersLow); err != nil {
 		return Snapshot{}, err
 	}
-	snap.Deleting, snap.Held = false, 0
+	period := s.Ages().Begin(snap.Period, snap.Until)
+	snap.Deleting, snap.Held, snap.Period = false, 0, 0
 	err = s.changeVolume(ctx, vol, func(w kv.Tx, rec *volumeRecord) error {
 		limit := fsapi.Ino(v.numbers.peek())
 		rec.lastSnap = max(rec.lastSnap, above)
@@ -151,28 +156,37 @@ func (s *Store) ImportSnapshot(ctx context.Context, vol fsapi.VolumeID, snap Sna
 		rec.snaps = append(rec.snaps[:len(rec.snaps):len(rec.snaps)], snapRef{id: snap.ID, inoLimit: limit})
 		w.Put(name, putUint(nil, uint64(snap.ID)))
 		w.Put(snapKey(nil, tabSnapshot, vol, snap.ID), appendSnapshot(nil, &snap))
+		if period != (age.Period{}) {
+			w.Put(snapPeriodKey(vol, snap.ID), encodePeriod(period))
+		}
 		return nil
 	})
 	if err != nil {
 		return Snapshot{}, err
 	}
+	snap.Until = s.Ages().End(snap.Until, period)
 	return snap, nil
+}
+
+// snapPeriodKey is the setting with the age.Period of a snapshot's lock. The snapshot's record has no room for it.
+func snapPeriodKey(vol fsapi.VolumeID, id fsapi.SnapshotID) []byte {
+	return namedKey(tabSetting, fmt.Sprintf("snapshot-period.%d.%d", vol, id))
 }
 
 // Snapshots lists the snapshots of a volume, the oldest first, those being
 // deleted included.
 func (s *Store) Snapshots(ctx context.Context, vol fsapi.VolumeID) ([]Snapshot, error) {
-	return view(ctx, s, func(r kv.Reader) ([]Snapshot, error) { return readSnapshots(r, vol) })
+	return view(ctx, s, func(r kv.Reader) ([]Snapshot, error) { return readSnapshots(r, vol, s.Ages()) })
 }
 
-func readSnapshots(r kv.Reader, vol fsapi.VolumeID) ([]Snapshot, error) {
+func readSnapshots(r kv.Reader, vol fsapi.VolumeID, now age.Reading) ([]Snapshot, error) {
 	rec, err := readVolume(r, vol)
 	if err != nil {
 		return nil, err
 	}
 	list := make([]Snapshot, 0, len(rec.snaps))
 	for _, ref := range rec.snaps {
-		s, err := readSnapshot(r, vol, ref)
+		s, err := readSnapshot(r, vol, ref, now)
 		if err != nil {
 			return nil, err
 		}
@@ -181,11 +195,19 @@ func readSnapshots(r kv.Reader, vol fsapi.VolumeID) ([]Snapshot, error) {
 	return list, nil
 }
 
-func readSnapshot(r kv.Reader, vol fsapi.VolumeID, ref snapRef) (Snapshot, error) {
+// readSnapshot returns a snapshot with its Until as now.End returns it.
+func readSnapshot(r kv.Reader, vol fsapi.VolumeID, ref snapRef, now age.Reading) (Snapshot, error) {
 	key := snapKey(nil, tabSnapshot, vol, ref.id)
 	s, ok, err := getRecord(r, key, decodeSnapshot)
 	if !ok {
 		return s, cmp.Or(err, corrupt(key, "the volume lists this snapshot, which has no record"))
+	}
+	if !s.Until.IsZero() {
+		v, _, err := r.Get(snapPeriodKey(vol, ref.id))
+		if err != nil {
+			return s, err
+		}
+		s.Until = now.End(s.Until, decodePeriod(v))
 	}
 	s.Deleting = ref.deleting
 	s.Held, err = r.Counter(snapKey(nil, tabSnapBytes, vol, ref.id))
@@ -199,16 +221,16 @@ func (s *Store) SnapshotByName(ctx context.Context, vol fsapi.VolumeID, name str
 		if !ok {
 			return Snapshot{}, cmp.Or(err, fsapi.Errorf(fsapi.NotExist, "there is no snapshot %q of this volume (strake snapshot list shows them)", name))
 		}
-		return snapshotByID(r, vol, id)
+		return snapshotByID(r, vol, id, s.Ages())
 	})
 }
 
 // SnapshotByID returns a snapshot, or fsapi.NotExist if it is missing or being deleted.
 func (s *Store) SnapshotByID(ctx context.Context, vol fsapi.VolumeID, id fsapi.SnapshotID) (Snapshot, error) {
-	return view(ctx, s, func(r kv.Reader) (Snapshot, error) { return snapshotByID(r, vol, id) })
+	return view(ctx, s, func(r kv.Reader) (Snapshot, error) { return snapshotByID(r, vol, id, s.Ages()) })
 }
 
-func snapshotByID(r kv.Reader, vol fsapi.VolumeID, id fsapi.SnapshotID) (Snapshot, error) {
+func snapshotByID(r kv.Reader, vol fsapi.VolumeID, id fsapi.SnapshotID, now age.Reading) (Snapshot, error) {
 	rec, err := readVolume(r, vol)
 	if err != nil {
 		return Snapshot{}, err
@@ -217,7 +239,7 @@ func snapshotByID(r kv.Reader, vol fsapi.VolumeID, id fsapi.SnapshotID) (Snapsho
 	if err != nil {
 		return Snapshot{}, err
 	}
-	return readSnapshot(r, vol, rec.snaps[i])
+	return readSnapshot(r, vol, rec.snaps[i], now)
 }
 
 // snapshotIndex returns a snapshot's index in snaps, or fsapi.NotExist if it is missing or being deleted.
@@ -242,11 +264,12 @@ func (s *Store) DeleteSnapshot(ctx context.Context, vol fsapi.VolumeID, id fsapi
 		if err != nil {
 			return err
 		}
-		snap, err := readSnapshot(w, vol, rec.snaps[i])
+		now := s.Ages()
+		snap, err := readSnapshot(w, vol, rec.snaps[i], now)
 		if err != nil {
 			return err
 		}
-		if s.Ages().Earliest().Before(snap.Until) {
+		if now.Earliest().Before(snap.Until) {
 			return errSnapshotLocked(&snap)
 		}
 		snaps := append([]snapRef(nil), rec.snaps...)

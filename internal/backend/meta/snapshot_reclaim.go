@@ -123,6 +123,7 @@ func (s *Store) dropSnapshotRecord(ctx context.Context, vol fsapi.VolumeID, id f
 		}
 		rec.snaps = slices.DeleteFunc(slices.Clone(rec.snaps), func(ref snapRef) bool { return ref.id == id })
 		w.Delete(snapKey(nil, tabSnapshot, vol, id))
+		w.Delete(snapPeriodKey(vol, id))
 		w.Delete(snapKey(nil, tabSnapBytes, vol, id))
 		more = oldestDeleting(rec.snaps) >= 0
 		return nil

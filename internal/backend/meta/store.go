@@ -41,7 +41,8 @@ type Store struct {
 	defaultVolume string // Options.DefaultVolume
 	drives        driveGuard
 
-	ages *age.Clock // set by Open
+	ages       *age.Clock    // set by Open
+	savedEpoch atomic.Uint64 // see SaveDateCorrection
 
 	retainedDirs retainedFilters
 }
@@ -62,13 +63,13 @@ func Open(ctx context.Context, e kv.Engine, o Options) (*Store, error) {
 			return err
 		}
 		if ok {
-			return cmp.Or(checkFormat(key, v), s.startAges(w, o.Uptime))
+			return cmp.Or(checkFormat(key, v), s.startAges(w, &o))
 		}
 		if err := checkEmpty(w); err != nil {
 			return err
 		}
 		w.Put(key, putUint([]byte(formatMagic), formatVersion))
-		return s.startAges(w, o.Uptime)
+		return s.startAges(w, &o)
 	})
 	if err != nil {
 		return nil, err

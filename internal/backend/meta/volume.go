@@ -343,6 +343,9 @@ func (s *Store) DeleteVolume(ctx context.Context, id fsapi.VolumeID) error {
 		if err := s.checkDeletable(w, rec); err != nil {
 			return err
 		}
+		for _, ref := range rec.snaps {
+			w.Delete(snapPeriodKey(id, ref.id))
+		}
 		rec.Deleting = true
 		w.Delete(namedKey(tabVolName, rec.Name))
 		return nil
@@ -373,11 +376,12 @@ func (s *Store) checkDeletable(r kv.Reader, rec *volumeRecord) error {
 		if ref.deleting {
 			continue
 		}
-		snap, err := readSnapshot(r, rec.ID, ref)
+		now := s.Ages()
+		snap, err := readSnapshot(r, rec.ID, ref, now)
 		if err != nil {
 			return err
 		}
-		if s.Ages().Earliest().Before(snap.Until) {
+		if now.Earliest().Before(snap.Until) {
 			return errSnapshotLocked(&snap)
 		}
 	}

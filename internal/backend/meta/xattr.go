@@ -8,13 +8,20 @@ const (
 	xattrDefACL = "system.posix_acl_default"
 )
 
-// Xattr returns a copy of an extended attribute's value, or fsapi.NoAttr.
+// Xattr returns a copy of an extended attribute's value, or fsapi.NoAttr. fsapi.RetentionXattr agrees with Retention.
 func (tx *Tx) Xattr(ino fsapi.Ino, name string) ([]byte, error) {
 	v, err := tx.storedXattr(ino, name)
 	if v == nil && err == nil {
 		err = errNoXattr(ino, name)
 	}
-	return v, err
+	if err != nil || name != fsapi.RetentionXattr {
+		return v, err
+	}
+	l, err := decodeLock(tx, ino, v)
+	if err != nil {
+		return nil, err
+	}
+	return []byte(l.effective(tx.s.Ages()).String()), nil
 }
 
 func errNoXattr(ino fsapi.Ino, name string) error {

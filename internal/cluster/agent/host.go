@@ -37,6 +37,7 @@ type Host struct {
 
 	node      datadir.Node // of group 0
 	serve     ServePart
+	started   time.Time                         // with its monotonic reading
 	leaveOpen atomic.Bool                       // files may still be open on hung drives at exit
 	member    atomic.Pointer[member.Membership] // nil: the node is in no cluster
 	latest    atomic.Pointer[peer.Map]          // nil: there is none
@@ -97,6 +98,7 @@ func NewHost(cfg config.Config, log *slog.Logger, serve ServePart) *Host {
 		records: map[uint32]partRecord{}, parts: map[uint32]*runningPart{}, clients: map[uint32]*client.Client{},
 	}
 	n, stored := &h.node, (*peer.Map)(nil)
+	h.started = n.Clock.Now()
 	h.recordsErr = readJSON(n.FS, h.recordsFile(), &h.records)
 	var m *member.Membership
 	if m, h.memberErr = member.OpenMembership(n.FS, n.Dir.Cluster(), n.Clock); h.memberErr == nil {
@@ -109,6 +111,12 @@ func NewHost(cfg config.Config, log *slog.Logger, serve ServePart) *Host {
 	h.latest.Store(stored)
 	cfg.Share.SetGroups(len(h.records))
 	return h
+}
+
+// Stepped returns how far the machine's date has jumped forward since NewHost. Safe for concurrent use.
+func (h *Host) Stepped() time.Duration {
+	now := h.node.Clock.Now()
+	return now.Round(0).Sub(h.started) - now.Sub(h.started)
 }
 
 func (h *Host) recordsFile() string { return filepath.Join(h.node.Dir.Groups(), "parts") }

@@ -6,7 +6,9 @@
 // count towards an age until the new date has lasted for a probation. It need not know which date was the wrong one: a
 // step into the future and a step back from the past both leave a gap between the older stamps and now.
 //
-// It owns: Clock, its stored form, and Reading. It must not know what is deleted, or where its state is stored.
+// A lock is stored as its end date, not as a stamp. Its Period lets a later correction of the date move that end.
+//
+// It owns: Clock, its stored form, Reading and Period. It must not know what is deleted, or where its state is stored.
 package age
 
 import (
@@ -26,16 +28,16 @@ const longDowntime = 7 * 24 * time.Hour
 type Reading struct {
 	Wall    time.Time // the machine's date
 	Trusted time.Time // the date without the gaps that are on probation, and without steps back
-	// Steady is the date at the start of the process plus monotonic time, and at least Trusted. A period that is stored
-	// as its end date begins here: downtime does not shorten it, and a step does not change it.
-	Steady time.Time
+	Epoch   uint64    // advances when the date is corrected forward
 
-	gaps  []gap
-	ahead excursion
+	gaps        []gap
+	ahead       excursion
+	ran         time.Duration
+	corrections []correction
 }
 
 // At returns a reading that takes the date t on trust.
-func At(t time.Time) Reading { return Reading{Wall: t, Trusted: t, Steady: t} }
+func At(t time.Time) Reading { return Reading{Wall: t, Trusted: t} }
 
 // Source returns the current reading. Clock.Read is one.
 type Source func() Reading

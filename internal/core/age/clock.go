@@ -50,7 +50,11 @@ type state struct {
 	Ran     time.Duration `json:"ran_ns"`         // monotonic time of all servers of the store
 	Gaps    []gap         `json:"gaps,omitempty"` // ascending, disjoint, not after Wall; readings share the array
 	Ahead   excursion     `json:"ahead,omitzero"`
+	history
 }
+
+// isBehind reports whether the machine's date is before one that the store has seen pass.
+func (s *state) isBehind() bool { return s.Trusted.Sub(s.Wall) > MaxSkew }
 
 func (s *state) valid() bool {
 	var end time.Time
@@ -63,9 +67,9 @@ func (s *state) valid() bool {
 	return !s.Wall.IsZero() && !s.Trusted.IsZero() && !end.After(s.Wall)
 }
 
-// advance moves the state to the date wall, after elapsed of monotonic time. A forward step becomes a gap, and a
-// step back from a date that was ahead becomes an excursion. atStart is set after a restart, when an unknown
-// downtime has passed too.
+// advance moves the state to the date wall, after elapsed of monotonic time. A forward step becomes a gap and a
+// correction, and a step back from a date that was ahead becomes an excursion. atStart is set after a restart, when an
+// unknown downtime has passed too.
 func (s *state) advance(wall time.Time, elapsed time.Duration, atStart bool) {
 	expected, resolution := s.Wall.Add(elapsed), Resolution
 	if atStart {
@@ -77,8 +81,11 @@ func (s *state) advance(wall time.Time, elapsed time.Duration, atStart bool) {
 		s.Trusted = s.Trusted.Add(step)
 	case step > 0:
 		g := gap{From: expected, To: wall, Counts: s.Ran + maxProbation}
-		if wasBehind := s.Trusted.Sub(expected) > MaxSkew; atStart && !wasBehind {
+		wasBehind := s.Trusted.Sub(expected) > MaxSkew || isUnset(expected) && !isUnset(wall)
+		if atStart && !wasBehind {
 			g.Downtime, g.Counts = true, s.Ran+min(step/downtimeDivisor, maxProbation)
+		} else if from := later(expected, s.Trusted); wall.Sub(from) > Resolution {
+			s.correct(from, wall)
 		}
 		if s.Gaps = append(slices.Clone(s.Gaps), g); len(s.Gaps) > maxGaps {
 			shortest := slices.MinFunc(s.Gaps, func(a, b gap) int { return cmp.Compare(a.length(), b.length()) })
@@ -96,6 +103,9 @@ func (s *state) advance(wall time.Time, elapsed time.Duration, atStart bool) {
 		wall = wall.Add(-g.length())
 	}
 	s.Trusted = later(s.Trusted, wall)
+	if !s.isBehind() {
+		s.revert(later(s.Wall, s.Trusted))
+	}
 }
 
 func (s *state) dropGaps(match func(gap) bool) {
@@ -113,6 +123,9 @@ type Options struct {
 	// machine's date and NotBefore is trusted.
 	Stored    []byte
 	NotBefore time.Time
+	// Stepped is how far this process has seen the machine's date jump forward before New. In a cluster, the last leader
+	// may have been behind by as much, so locks do not count that part of the time since Stored as downtime.
+	Stepped time.Duration
 }
 
 // Clock follows the date of one store. Safe for concurrent use.
@@ -122,7 +135,6 @@ type Clock struct {
 
 	mu     sync.Mutex
 	state  state         // guarded by mu
-	steady time.Time     // guarded by mu
 	uptime time.Duration // at the last reading; guarded by mu
 }
 
@@ -133,8 +145,14 @@ func New(o Options) *Clock {
 	if json.Unmarshal(o.Stored, &c.state) != nil || !c.state.valid() {
 		c.state = state{Wall: wall, Trusted: later(wall, o.NotBefore)}
 	}
+	if s := &c.state; !s.isBehind() {
+		s.confirm()
+		if step := min(o.Stepped, wall.Sub(s.Wall)); step > startResolution {
+			s.correct(s.Wall, s.Wall.Add(step))
+		}
+	}
 	c.state.advance(wall, 0, true)
-	c.steady, c.uptime = wall, c.uptimeAt(c.start)
+	c.uptime = c.uptimeAt(c.start)
 	return c
 }
 
@@ -150,10 +168,7 @@ func (c *Clock) advanceLocked() {
 	uptime := c.uptimeAt(now)
 	elapsed := max(0, uptime-c.uptime)
 	c.state.advance(now.UTC().Round(0), elapsed, false)
-	c.steady, c.uptime = later(c.steady.Add(elapsed), c.state.Trusted), uptime
-	if latest := later(c.state.Wall, c.state.Trusted); c.steady.Sub(latest) > MaxSkew { // the date at the start was ahead
-		c.steady = latest
-	}
+	c.uptime = uptime
 }
 
 // Read returns the current reading.
@@ -161,7 +176,8 @@ func (c *Clock) Read() Reading {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.advanceLocked()
-	return Reading{Wall: c.state.Wall, Trusted: c.state.Trusted, Steady: c.steady, gaps: c.state.Gaps, ahead: c.state.Ahead}
+	s := &c.state
+	return Reading{Wall: s.Wall, Trusted: s.Trusted, Epoch: s.Epoch, gaps: s.Gaps, ahead: s.Ahead, ran: s.Ran, corrections: s.Corrections}
 }
 
 // Accept trusts the machine's date, and counts all downtime. The gaps of steps stay on probation: if the date is right
@@ -171,11 +187,11 @@ func (c *Clock) Accept() {
 	defer c.mu.Unlock()
 	c.advanceLocked()
 	s := &c.state
-	if s.Trusted.Sub(s.Wall) > MaxSkew {
+	if s.isBehind() {
 		s.Ahead = excursion{Peak: later(s.Ahead.Peak, s.Trusted), Ended: s.Wall}
 	}
 	s.dropGaps(func(g gap) bool { return g.Downtime })
-	s.Trusted, c.steady = s.Wall, s.Wall
+	s.Trusted = s.Wall
 }
 
 // Encode returns the current state, for Options.Stored. It fails only for a date after the year 9999.

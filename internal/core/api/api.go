@@ -89,8 +89,9 @@ type VolumesReq struct {
 	Free    bool `json:"free,omitempty"` // measure Volume.Space
 }
 
-// VolumeCreate creates a volume. Cipher is aes-256-gcm (the default), xchacha20-poly1305 or none. Policy is a storage
-// policy as in `strake policy`. Group is the metadata group, by default the reachable one with the fewest volumes.
+// VolumeCreate creates a volume. Cipher is auto, aes-256-gcm, xchacha20-poly1305 or none, and Policy is a storage
+// policy as in `strake policy`. They default to the server's volume.cipher and volume.policy.
+// Group is the metadata group, by default the reachable one with the fewest volumes.
 type VolumeCreate struct {
 	Group       *uint32 `json:"group,omitempty"`
 	Name        string  `json:"name"`
@@ -751,6 +752,8 @@ type SnapshotCreate struct {
 	Volume string    `json:"volume,omitempty"`
 	Name   string    `json:"name"`
 	Until  time.Time `json:"until,omitzero"`
+	// For, if set, replaces Until: see RetentionSet.
+	For time.Duration `json:"for_ns,omitempty"`
 }
 
 // VolumeReq names a volume ("" is the default one).
@@ -862,6 +865,8 @@ type RetentionSet struct {
 	Until    time.Time `json:"until,omitzero"`
 	Hold     *bool     `json:"hold,omitempty"`
 	Override bool      `json:"override,omitempty"`
+	// For, if set, replaces Until by a period from now, in nanoseconds. A correction of the server's date does not shorten it.
+	For time.Duration `json:"for_ns,omitempty"`
 }
 
 // Retention is the retention and legal hold of a file.

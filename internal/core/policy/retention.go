@@ -77,6 +77,9 @@ type Retained struct {
 	Mode  RetentionMode // Governance or Compliance; "": Until does not count
 	Until time.Time
 	Hold  bool
+	// Period is given with a new retention whose Until was computed as now plus Period. The file then stays protected for
+	// that long even if the date was behind. It is not part of the text form, and is zero in a retention that was read.
+	Period time.Duration
 }
 
 // Override names the protections that a new Retained may weaken. Callers derive the new value from one that they have

@@ -103,7 +103,9 @@ func (q *request) requestedRetention() (r policy.Retained, err error) {
 			return r, err
 		}
 	case l.Mode != "":
-		r.Mode, r.Until = policy.RetentionMode(strings.ToLower(l.Mode)), q.opts.Clock.Now().AddDate(l.Years, 0, l.Days)
+		now := q.opts.Clock.Now()
+		r.Mode, r.Until = policy.RetentionMode(strings.ToLower(l.Mode)), now.AddDate(l.Years, 0, l.Days)
+		r.Period = r.Until.Sub(now)
 	}
 	switch hold {
 	case "", "OFF":

@@ -33,6 +33,8 @@ type upload struct {
 	FullObject    bool               `json:"whole,omitempty"` // the checksum covers the bytes, not the parts' checksums
 	AnyChecksum   bool               `json:"free,omitempty"`  // the client chose no algorithm, so parts may use any
 	RetentionText string             `json:"retain,omitempty"`
+	// RetentionPeriod is set if the retention is the bucket's default, which begins when the upload is completed.
+	RetentionPeriod time.Duration `json:"retain_ns,omitempty"`
 
 	// Conditions holds the writeConditions of CreateMultipartUpload, where MinIO's clients send them. They are
 	// evaluated at once, and again on completion unless an earlier release serves that.
@@ -57,7 +59,7 @@ func (q *request) createUpload() error {
 	if err != nil {
 		return err
 	}
-	u.RetentionText = retention.String()
+	u.RetentionText, u.RetentionPeriod = retention.String(), retention.Period
 	if isConditional(q.r.Header) {
 		if _, err := q.resolveForWrite(); err != nil {
 			return err
@@ -288,7 +290,9 @@ func (u *upload) retention() (policy.Retained, error) {
 	if u.RetentionText == "" {
 		return policy.Retained{}, nil
 	}
-	return policy.ParseRetained(u.RetentionText)
+	r, err := policy.ParseRetained(u.RetentionText)
+	r.Period = u.RetentionPeriod
+	return r, err
 }
 
 func (q *request) abortUpload() error {

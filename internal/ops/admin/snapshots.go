@@ -59,8 +59,23 @@ func (h *snapshotAdmin) createSnapshot(ctx context.Context, req api.SnapshotCrea
 	if err := h.volumes.CheckSnapshotName(ctx, v, req.Name); err != nil {
 		return api.Snapshot{}, err
 	}
-	s, err := v.Local.CreateSnapshot(ctx, volumes.Admin, vfs.Snapshot{Name: req.Name, Until: req.Until})
+	if req.Until, err = h.lockEnd(req.Until, req.For); err != nil {
+		return api.Snapshot{}, err
+	}
+	s, err := v.Local.CreateSnapshot(ctx, volumes.Admin, vfs.Snapshot{Name: req.Name, Until: req.Until, Period: req.For})
 	return apiSnapshot(&s), err
+}
+
+// lockEnd returns the end date to store for a lock. A period replaces the date until.
+func (h *snapshotAdmin) lockEnd(until time.Time, period time.Duration) (time.Time, error) {
+	if period == 0 {
+		return until, nil
+	}
+	until = h.meta.RetentionNow().Add(period)
+	if period < 0 || until.Year() >= 2242 { // as in policy.ParseRetained
+		return until, fsapi.Errorf(fsapi.Invalid, "a lock cannot last for %v: give a positive time that ends before 2242", period)
+	}
+	return until, nil
 }
 
 func (h *snapshotAdmin) deleteSnapshot(ctx context.Context, req api.SnapshotReq) (api.Empty, error) {
@@ -180,6 +195,12 @@ func (h *snapshotAdmin) setRetention(ctx context.Context, req api.RetentionSet) 
 	if err != nil {
 		return api.Retention{}, err
 	}
+	if req.Until, err = h.lockEnd(req.Until, req.For); err != nil {
+		return api.Retention{}, err
+	}
+	if req.For != 0 {
+		req.Until = req.Until.Truncate(time.Second)
+	}
 	was := r
 	switch mode := policy.RetentionMode(req.Mode); {
 	case mode == policy.Governance || mode == policy.Compliance:
@@ -190,7 +211,7 @@ func (h *snapshotAdmin) setRetention(ctx context.Context, req api.RetentionSet) 
 			return api.Retention{}, fsapi.Errorf(fsapi.Invalid, "retention of %s until %s would hold nothing: the store's clock says %s",
 				p.path, req.Until.UTC().Format(time.RFC3339), now.Format(time.RFC3339))
 		}
-		r.Mode, r.Until = mode, req.Until.UTC()
+		r.Mode, r.Until, r.Period = mode, req.Until.UTC(), req.For
 	case mode == "none":
 		r.Mode, r.Until = "", time.Time{}
 	case mode != "" || !req.Until.IsZero():

@@ -10,6 +10,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/core/problem"
@@ -334,9 +335,9 @@ func (sc *scheduler) spare(ctx context.Context, v *Volume) ([]vfs.Snapshot, erro
 		return nil, err
 	}
 	list, err := v.Local.Snapshots(ctx)
-	now := sc.o.Meta.Ages().Earliest()
+	now := sc.o.Meta.Ages()
 	spare, _ := splitSpare(list, now)
-	return slices.DeleteFunc(spare, func(s vfs.Snapshot) bool { return now.Before(s.Until) }), err
+	return slices.DeleteFunc(spare, func(s vfs.Snapshot) bool { return now.Earliest().Before(s.Until) }), err
 }
 
 // snapshotProblems warns if snapshots of a volume were deleted early, or if space is short and the snapshots that
@@ -350,7 +351,7 @@ func (s *Space) snapshotProblems(ctx context.Context, v *Volume, schedule *Sched
 	if short {
 		var list []vfs.Snapshot
 		list, err = v.Local.Snapshots(ctx)
-		if _, kept := splitSpare(list, s.o.Meta.Ages().Earliest()); held(kept) > free/shortDivisor {
+		if _, kept := splitSpare(list, s.o.Meta.Ages()); held(kept) > free/shortDivisor {
 			found = append(found, problem.New("snapshots_hold_space", problem.Warning, name,
 				"volume %s has %s left, and its last daily snapshots hold %s that it no longer has. They are not deleted for space",
 				name, units.FormatSize(free), units.FormatSize(held(kept))).
@@ -388,17 +389,17 @@ func (s *Space) isShort(ctx context.Context, v *Volume) (free int64, short bool,
 // splitSpare returns the snapshots that may give way, and the scheduled ones that may not. Both keep the order of list,
 // but undo snapshots come first: those that users cause must not push out the scheduled ones. On its first day an undo
 // snapshot is in neither list, because it may have the only copy of what its restore has replaced.
-func splitSpare(list []vfs.Snapshot, now time.Time) (spare, kept []vfs.Snapshot) {
+func splitSpare(list []vfs.Snapshot, now age.Reading) (spare, kept []vfs.Snapshot) {
 	var slots []time.Time
 	var scheduled []vfs.Snapshot
 	for _, s := range list {
 		if t, ok := policy.ParseSlotName(s.Name); ok && s.Auto && !s.Deleting {
 			slots, scheduled = append(slots, t), append(scheduled, s)
-		} else if s.IsUndo() && !s.Deleting && now.Sub(s.Created) >= undoProtected {
+		} else if s.IsUndo() && !s.Deleting && now.Since(s.Created) >= undoProtected {
 			spare = append(spare, s)
 		}
 	}
-	surplus := policy.Schedule{Daily: KeptDays}.Surplus(slots, now)
+	surplus := policy.Schedule{Daily: KeptDays}.Surplus(slots, now.Earliest())
 	for i, s := range scheduled {
 		if slices.ContainsFunc(surplus, slots[i].Equal) {
 			spare = append(spare, s)

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -18,7 +19,7 @@ func TestUndoSnapshotsGiveWayFirst(t *testing.T) {
 	}
 	list = append(list, vfs.Snapshot{Name: "undo-by-hand"}, vfs.Snapshot{Name: "undo-anna", Auto: true, Created: now.Add(-25 * time.Hour)},
 		vfs.Snapshot{Name: "undo-ben", Auto: true, Created: now.Add(-23 * time.Hour)})
-	if spare, _ := splitSpare(list, now); len(spare) != 2 || spare[0].Name != "undo-anna" || spare[1].Name != list[0].Name {
+	if spare, _ := splitSpare(list, age.At(now)); len(spare) != 2 || spare[0].Name != "undo-anna" || spare[1].Name != list[0].Name {
 		t.Errorf("these give way: %v", spare)
 	}
 }

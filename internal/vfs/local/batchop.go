@@ -5,8 +5,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
@@ -162,6 +164,15 @@ func (x *txOp) setFirstRetention(in *meta.Inode) error {
 	r, err := policy.ParseRetained(string(x.op.Data))
 	if err != nil {
 		return err
+	}
+	if x.op.Target != "" {
+		if r.Period, err = time.ParseDuration(x.op.Target); err != nil || r.Period <= 0 || r.Mode == "" {
+			return fsapi.Errorf(fsapi.Invalid, "%s: %q is not a period of retention", x.op.Path, x.op.Target)
+		}
+		// The door computed the end when the upload began, and by its machine's date.
+		if until := x.m.fs.o.Meta.RetentionNow().Add(r.Period); until.Sub(r.Until).Abs() > age.Resolution {
+			r.Until = until
+		}
 	}
 	if in.Flags&meta.HasRetention != 0 {
 		return fsapi.Errorf(fsapi.Invalid, "%s has a retention already, which a batch does not change", x.op.Path)

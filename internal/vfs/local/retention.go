@@ -139,12 +139,12 @@ func (fs *FS) applyDefaultRetention(ctx context.Context, c *fsapi.Cred, n *node)
 	}
 	root := &fsapi.Cred{Door: c.Door, Client: c.Client, Call: fsapi.Call{Session: c.Call.Session, Record: c.Call.Record}}
 	return fs.setRetention(ctx, root, n, policy.Override{}, func(old policy.Retained) (policy.Retained, error) {
-		now := fs.o.Meta.RetentionNow()
-		until := now.Add(want.Period).Truncate(time.Second)
+		now := fs.o.Meta.Ages().Earliest()
+		until := fs.o.Meta.RetentionNow().Add(want.Period).Truncate(time.Second)
 		if old.Timed(now) && !until.After(old.Until) {
 			return old, nil
 		}
-		r := policy.Retained{Mode: want.Mode, Until: until, Hold: old.Hold}
+		r := policy.Retained{Mode: want.Mode, Until: until, Hold: old.Hold, Period: want.Period}
 		if old.Timed(now) && old.Mode == policy.Compliance {
 			r.Mode = policy.Compliance
 		}

@@ -40,8 +40,8 @@ func (fs *FS) Snapshot(ctx context.Context, name string) (vfs.Snapshot, error) {
 	return vfs.Snapshot(s), err
 }
 
-// CreateSnapshot takes a snapshot that includes all writes acknowledged before the call. It uses s.Name, s.Until and
-// s.Auto, and returns fsapi.Exist if the name is taken.
+// CreateSnapshot takes a snapshot that includes all writes acknowledged before the call. It uses s.Name, s.Until,
+// s.Period and s.Auto, and returns fsapi.Exist if the name is taken.
 func (fs *FS) CreateSnapshot(ctx context.Context, c *fsapi.Cred, s vfs.Snapshot) (vfs.Snapshot, error) {
 	return fs.createSnapshot(ctx, c, s, fsapi.RootIno)
 }
@@ -102,7 +102,7 @@ func (fs *FS) createSnapshot(ctx context.Context, c *fsapi.Cred, s vfs.Snapshot,
 	if twin, err := fs.Snapshot(ctx, s.Name); err == nil && !s.Auto {
 		s.Name = twin.Name // which is refused as taken
 	}
-	created, err := fs.o.Meta.CreateSnapshot(ctx, fs.vol, meta.Snapshot{Name: s.Name, Until: s.Until, Auto: s.Auto})
+	created, err := fs.o.Meta.CreateSnapshot(ctx, fs.vol, meta.Snapshot{Name: s.Name, Until: s.Until, Period: s.Period, Auto: s.Auto})
 	if err == nil {
 		fs.notify(fsapi.Change{
 			Kind: fsapi.ChangeCreate, Ino: snapIno(created.ID, fsapi.RootIno), Dir: snapshotsDirIno, Name: created.Name,

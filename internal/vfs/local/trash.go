@@ -70,6 +70,9 @@ func (fs *FS) runJanitor() {
 			if err := fs.o.Meta.ExpireTombstones(fs.ctx, fs.vol); err != nil {
 				fs.o.Log.Warn("tombstones of removed names could not be deleted; retrying", "err", err)
 			}
+			if err := meta.SaveDateCorrection(fs.ctx, fs.o.Meta); err != nil {
+				fs.o.Log.Warn("a jump of the date could not be recorded; retrying", "err", err)
+			}
 			if err := fs.applyDueRetention(fs.ctx); err != nil {
 				fs.o.Log.Warn("files could not be put under retention; retrying", "err", err)
 			}

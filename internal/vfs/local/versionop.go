@@ -380,7 +380,7 @@ func (v *versionTx) applyDefaultRetention() error {
 		}
 		now := v.txOp.m.fs.o.Meta.RetentionNow()
 		r := w.zone.defaultRetention(now)
-		if err := v.txOp.tx.SetRetention(w.in, policy.Retained{Mode: r.Mode, Until: now.Add(r.Period)}, false); err != nil {
+		if err := v.txOp.tx.SetRetention(w.in, policy.Retained{Mode: r.Mode, Until: now.Add(r.Period), Period: r.Period}, false); err != nil {
 			return err
 		}
 	}

@@ -59,7 +59,11 @@ func (b *Bucket) Put(ctx context.Context, t *Target, v *NewVersion, ifUnmodified
 	}
 	ops = append(append(ops, record), t.nameOps(t.path)...)
 	if v.Retention != (policy.Retained{}) {
-		ops = append(ops, vfs.Op{Kind: vfs.OpXattr, Path: t.path, To: vfs.RetentionXattr, Data: []byte(v.Retention.String())})
+		lock := vfs.Op{Kind: vfs.OpXattr, Path: t.path, To: vfs.RetentionXattr, Data: []byte(v.Retention.String())}
+		if v.Retention.Period > 0 {
+			lock.Target = v.Retention.Period.String()
+		}
+		ops = append(ops, lock)
 	}
 	attrs, err := dirSync.Batch(ctx, b.FS, b.UserCred, ops)
 	if err != nil {
