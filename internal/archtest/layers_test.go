@@ -110,7 +110,7 @@ var layers = []layer{
 	{pkg: "backend/object/provider", imports: "backend/object"},
 	{pkg: "backend/object/objecttest", imports: "backend/object", support: true},
 	{pkg: "backend/object/mem", imports: "backend/object backend/object/provider"},
-	{pkg: "backend/object/dir", imports: "backend/object backend/object/provider core/osfs"},
+	{pkg: "backend/object/dir", imports: "backend/object backend/object/provider backend/drive backend/drive/device core/osfs"}, // of drive only IsUncached
 	{pkg: "backend/object/url", imports: "backend/object backend/object/*"},
 	{pkg: "backend/object/*", imports: "backend/object backend/object/provider"},
 	{pkg: "backend/erasure"},
@@ -183,7 +183,7 @@ var layers = []layer{
 	{pkg: "client/connection", imports: "client client/launchd auth/pairing"},
 	{pkg: "client/fusemount"},
 	{pkg: "client/launchd"},
-	{pkg: "client/transfer", imports: "client client/exclude vfs"},
+	{pkg: "client/transfer", imports: "client client/exclude vfs core/osfs"},
 	{pkg: "client/exclude"},
 	{pkg: "client/plugin/*", imports: "client client/fusemount client/kernelmount transport/wire/nbd"},
 	{pkg: "client/pod", imports: "core/config client"},

@@ -164,6 +164,8 @@ func (c *Client) do(ctx context.Context, method, path string, q url.Values, head
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.Invalid, err, "make request")
 	}
+	extra, _ := ctx.Value(headerKey{}).(http.Header)
+	maps.Copy(req.Header, extra)
 	maps.Copy(req.Header, header)
 	if c.retries && method != http.MethodGet && method != http.MethodHead { // a change cannot always be retried, so it waits out an outage
 		req.Header.Set(api.WaitHeader, "1")
@@ -417,4 +419,11 @@ func (c *Client) authorize(req *http.Request) {
 	} else if c.token != "" {
 		req.Header.Set("Authorization", "Bearer "+c.token)
 	}
+}
+
+type headerKey struct{}
+
+// WithHeader returns a context whose requests also have the fields of h. The caller must not modify h afterwards.
+func WithHeader(ctx context.Context, h http.Header) context.Context {
+	return context.WithValue(ctx, headerKey{}, h)
 }

@@ -18,9 +18,9 @@ type ExtentReadFunc func(e *fsapi.Extent, off int64, p []byte) error
 const maxPrefetchFactor = 4
 
 // ReadExtents fills p, which begins at the file offset off, from exts, which must be all extents of that range, in
-// order. Holes read as zeros. It returns the first error of read.
+// order. Holes read as zeros. from may be nil. It returns the first error of read.
 func ReadExtents(from Prefetcher, vol fsapi.VolumeID, exts []fsapi.Extent, p []byte, off int64, read ExtentReadFunc) error {
-	if len(exts) > 1 {
+	if len(exts) > 1 && from != nil {
 		from.Prefetch(vol, slices.DeleteFunc(slices.Clone(exts[1:]), func(e fsapi.Extent) bool {
 			return int(e.ChunkLen) > maxPrefetchFactor*len(p)
 		}))

@@ -195,7 +195,13 @@ const (
 	// OpenUpload is for FS.Create of a name that satisfies IsUploadTemp. Even if a mount creates it, the file then skips
 	// the trash, and is removed if it is abandoned. Servers before 0.26.0 ignore it.
 	OpenUpload OpenFlags = 1 << 14
+	// OpenUncached is for verifying a copy. A read first stores the file's dirty data, and then gets its bytes from the drives,
+	// past every cache (D35). It does not count for tiering. Servers before 0.27.0 ignore it.
+	OpenUncached OpenFlags = 1 << 15
 )
+
+// UncachedHeader, with any value, makes a download through REST use OpenUncached.
+const UncachedHeader = "Strake-Uncached"
 
 // RenameFlags are those of renameat2(2).
 type RenameFlags uint32

@@ -192,7 +192,7 @@ func (r *chunkRead) fetchCopies(ctx context.Context, loc fsapi.Location, hedged 
 func (r *chunkRead) fetchFrom(ctx context.Context, src segmentSource, loc fsapi.Location) (err error) {
 	bucket := src.cost().bucket
 	switch shards, sharded := src.(*shardSource); {
-	case bucket && r.fromBucketBlock(ctx, loc):
+	case bucket && !drive.IsUncached(ctx) && r.fromBucketBlock(ctx, loc):
 	case bucket || r.isWhole():
 		err = withBytes(ctx, src, r.s.pool, int64(loc.Offset), int(loc.Length), func(sealed []byte) error {
 			return r.decodeFrame(sealed, loc.Segment)

@@ -28,7 +28,7 @@ func isLargeRead(ctx context.Context) bool { return ctx.Value(largeReadKey{}) !=
 
 // ReadExtent fills p from offset off of a data or inline extent; the range must lie within [0, ext.Len). It returns
 // only verified bytes (verified reads, D8). It skips a bad replica and repairs it in the background. If the frame has
-// left ext.Loc, it follows the chunk's record.
+// left ext.Loc, it follows the chunk's record. Under drive.Uncached it neither uses nor fills a cache.
 //
 // It returns fsapi.NotExist if the chunk is gone, which means that the extent has been replaced, and fsapi.Closed after
 // Close. fsapi.Corrupt names chunk, segment and drive; fsapi.IO and fsapi.TimedOut come from drives.
@@ -44,10 +44,12 @@ func (s *Store) ReadExtent(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.E
 	}
 	r := chunkRead{s: s, vol: vol, chunk: chunkOf(ext), off: int(ext.ChunkOff) + int(off), p: p}
 	var err error
-	switch ext.Kind {
-	case fsapi.ExtentInline:
+	switch {
+	case ext.Kind == fsapi.ExtentInline:
 		err = r.decodeInline(ext.Inline)
-	case fsapi.ExtentData:
+	case ext.Kind == fsapi.ExtentData && drive.IsUncached(ctx):
+		err = r.readUncached(ctx, ext)
+	case ext.Kind == fsapi.ExtentData:
 		err = r.readThroughCache(ctx)
 	default:
 		err = fsapi.Errorf(fsapi.Invalid, "an extent of kind %d has no bytes", ext.Kind)
@@ -162,14 +164,14 @@ func (r *chunkRead) copyAndRelease(c *cache.Chunk) error {
 	return nil
 }
 
-// ReadChunk returns a chunk's plaintext, bypassing the cache, for jobs that rewrite it. The caller owns the result.
+// ReadChunk returns a chunk's plaintext from the device, past every cache. The caller owns the result.
 // Errors are those of ReadExtent.
 func (s *Store) ReadChunk(ctx context.Context, vol fsapi.VolumeID, c fsapi.Chunk) ([]byte, error) {
 	if err := checkLen(vol, &c); err != nil {
 		return nil, err
 	}
 	r := chunkRead{s: s, vol: vol, chunk: c, p: make([]byte, c.Len)}
-	if err := r.fetch(ctx); err != nil {
+	if err := r.fetch(drive.Uncached(ctx)); err != nil {
 		return nil, err
 	}
 	return r.p, nil

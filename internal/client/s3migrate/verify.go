@@ -54,6 +54,7 @@ func (k *keyCopy) verifyContent(ctx context.Context, v *version) error {
 	if err != nil {
 		return err
 	}
+	c.header = http.Header{s3import.UncachedHeader: {"1"}}
 	got, header, err := digestOf(ctx, k.to.server, c)
 	if err != nil {
 		return err

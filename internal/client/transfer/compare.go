@@ -140,7 +140,7 @@ func digestOf(ctx context.Context, t Tree, p string, size int64) (sum [sha256.Si
 	}
 	defer f.Close()
 	d := sparseDigest{hash: sha256.New()}
-	buf := make([]byte, min(f.Size()+1, maxSmallFile))
+	buf := make([]byte, min(f.Size()+1, 1<<20)) // an uncached file has no read-ahead
 	err = f.Ranges(ctx, func(off, n int64) error {
 		s, err := f.Section(ctx, off, n)
 		if err != nil {

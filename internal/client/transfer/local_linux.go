@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 )
 
 // The metadata that this package can copy on Linux.
@@ -154,13 +155,13 @@ func readSized(fn func([]byte) (int, error)) ([]byte, error) {
 type localReader struct {
 	l  *Local
 	p  string
-	f  *os.File
+	f  osfs.File
 	st unix.Stat_t
 }
 
 // Open implements Tree. It rejects anything but a regular file. O_NONBLOCK keeps a FIFO from blocking it.
-func (l *Local) Open(_ context.Context, p string, _ int64) (Reader, error) {
-	f, err := os.OpenFile(l.at(p), os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+func (l *Local) Open(ctx context.Context, p string, _ int64) (Reader, error) {
+	f, err := l.openForRead(ctx, p, unix.O_NOFOLLOW|unix.O_NONBLOCK)
 	if err != nil {
 		return nil, l.wrap(bare(err), "open", p)
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 )
 
 // The metadata that this package can copy on other systems. Windows has no modes.
@@ -95,12 +96,12 @@ func (l *Local) Ancestors(context.Context) ([]Fingerprint, error) {
 type localReader struct {
 	l  *Local
 	p  string
-	f  *os.File
+	f  osfs.File
 	st fs.FileInfo
 }
 
 // Open implements Tree. It checks the type first, because opening a FIFO would block.
-func (l *Local) Open(_ context.Context, p string, _ int64) (Reader, error) {
+func (l *Local) Open(ctx context.Context, p string, _ int64) (Reader, error) {
 	was, err := os.Lstat(l.at(p))
 	if err == nil && !was.Mode().IsRegular() {
 		err = fs.ErrInvalid
@@ -108,7 +109,7 @@ func (l *Local) Open(_ context.Context, p string, _ int64) (Reader, error) {
 	if err != nil {
 		return nil, l.wrap(err, "open", p)
 	}
-	f, err := os.Open(l.at(p))
+	f, err := l.openForRead(ctx, p, 0)
 	if err != nil {
 		return nil, l.wrap(err, "open", p)
 	}

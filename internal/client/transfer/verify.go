@@ -2,9 +2,14 @@ package transfer
 
 import (
 	"context"
+	"net/http"
+	"os"
 	"strings"
 
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // verifier is the visitor that compares the destination with the sources, and changes nothing.
@@ -20,11 +25,29 @@ type linkedCopy struct {
 	sameBytes bool // known to have the inode's content
 }
 
-// Verify compares the sources and the destination in both directions, reading all data. It resets Differences,
-// Losses and Excluded. Each path that differs is a failure, except an Extra one that Options.Delete would leave.
+// uncachedKey is the context key of the Tree that opens local files with osfs.NoCache.
+type uncachedKey struct{}
+
+// uncached makes the reads of a server's files, and those of dest, come from the devices (D35). A local source keeps its page
+// cache, since it may be in service.
+func uncached(ctx context.Context, dest Tree) context.Context {
+	ctx = client.WithHeader(ctx, http.Header{vfs.UncachedHeader: {"1"}, "Cache-Control": {"no-cache"}}) // the latter is for proxies
+	return context.WithValue(ctx, uncachedKey{}, dest)
+}
+
+// openForRead opens the file p with further flags of open(2).
+func (l *Local) openForRead(ctx context.Context, p string, flag int) (osfs.File, error) {
+	if ctx.Value(uncachedKey{}) == l {
+		flag |= osfs.NoCache
+	}
+	return osfs.OS{}.OpenFile(l.at(p), os.O_RDONLY|flag, 0)
+}
+
+// Verify compares the sources and the destination in both directions, reading all data, and the copy past every cache. It resets
+// Differences, Losses and Excluded. Each path that differs is a failure, except an Extra one that Options.Delete would leave.
 // It returns an error only if the run as a whole failed.
 func (r *Run) Verify(ctx context.Context) error {
-	ctx, r.abort = context.WithCancelCause(ctx)
+	ctx, r.abort = context.WithCancelCause(uncached(ctx, r.o.Dest))
 	defer r.abort(nil)
 	r.differences, r.losses = nil, map[string]Loss{}
 	r.Excluded.Store(0)

@@ -127,7 +127,11 @@ func (d *Door) serveGet(w http.ResponseWriter, r *http.Request, q apiv1.VolumeQu
 	if err != nil {
 		return err
 	}
-	return t.withOpenFile(r.Context(), vfs.OpenRead, func(f vfs.File, a *fsapi.Attr) error { return sendFile(w, r, &t, f, a) })
+	flags := vfs.OpenRead
+	if r.Header.Get(vfs.UncachedHeader) != "" {
+		flags |= vfs.OpenUncached
+	}
+	return t.withOpenFile(r.Context(), flags, func(f vfs.File, a *fsapi.Attr) error { return sendFile(w, r, &t, f, a) })
 }
 
 // sendFile responds to a GET or HEAD with the open file f, whose attributes are a.

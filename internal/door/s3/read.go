@@ -6,6 +6,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/s3/keyspace"
 	"github.com/strakefs/strake/internal/door/s3/ssec"
+	"github.com/strakefs/strake/internal/transport/wire/s3import"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -45,7 +46,12 @@ func (o *objectReader) openAndRead(ctx context.Context, q *request, p []byte, of
 	if o.content != nil || o.Attr.Type == fsapi.TypeDirectory {
 		return 0, nil
 	}
-	f, n, err := vfs.OpenAndRead(ctx, q.bucket.fs, q.cred, o.Attr.Ino, p, off)
+	var f vfs.File
+	if q.sig != nil && q.r.Header.Get(s3import.UncachedHeader) != "" { // anonymous readers must not run up a provider's bill
+		f, err = q.bucket.fs.Open(ctx, q.cred, o.Attr.Ino, vfs.OpenRead|vfs.OpenStable|vfs.OpenUncached)
+	} else {
+		f, n, err = vfs.OpenAndRead(ctx, q.bucket.fs, q.cred, o.Attr.Ino, p, off)
+	}
 	if err != nil {
 		return 0, err
 	}

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 )
 
 // The staging directory, and the endings of the names in it. Each name begins with the id of a file.
@@ -185,6 +186,11 @@ func (s *staging) equals(name string, other slot) (same bool, err error) {
 		return false, err
 	}
 	defer theirs.Close()
+	var device io.ReaderAt = theirs // the page cache would hide damage; osfs opens only by name
+	if f, err := (osfs.OS{}).OpenFile(fmt.Sprint("/dev/fd/", theirs.Fd()), os.O_RDONLY|unix.O_NONBLOCK|osfs.NoCache, 0); err == nil {
+		defer f.Close()
+		device = f
+	}
 	size := other.existing.Size
 	a, b := make([]byte, min(size, 1<<20)), make([]byte, min(size, 1<<20))
 	err = s.with(name, unix.O_RDONLY, func(ours *os.File) error {
@@ -195,7 +201,7 @@ func (s *staging) equals(name string, other slot) (same bool, err error) {
 			}
 			n := min(int64(len(a)), size-off)
 			_, aerr := ours.ReadAt(a[:n], off)
-			_, berr := theirs.ReadAt(b[:n], off)
+			_, berr := device.ReadAt(b[:n], off)
 			if err := cmp.Or(aerr, berr); err != nil || !bytes.Equal(a[:n], b[:n]) {
 				return err
 			}

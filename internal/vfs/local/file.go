@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
@@ -24,6 +25,8 @@ type file struct {
 	n     *node
 	cred  fsapi.Cred
 	flags vfs.OpenFlags
+
+	readBack *blob.ReadBack // nil without vfs.OpenUncached
 
 	ahead      readAhead
 	accessed   atomic.Bool   // it has served a read that counts for tiering (see scan.go)
@@ -58,6 +61,9 @@ func (fs *FS) openLocked(c *fsapi.Cred, n *node, flags vfs.OpenFlags) *file {
 	n.pin()
 	f := &file{fs: fs, n: n, cred: *c, flags: flags}
 	f.cred.Call = fsapi.Call{Session: c.Call.Session} // operations on the handle have their own call numbers
+	if flags&vfs.OpenUncached != 0 {
+		f.readBack = newReadBack(f.extentsAt)
+	}
 	f.countOpenLocked(1)
 	f.safeChange.Store(n.in.Change)
 	if n.flushErr != nil {

@@ -15,7 +15,7 @@ const maxLocatedAhead = 1024
 // its open file. ok is false if some bytes are dirty, in the metadata or in a bucket, where the session cannot reach
 // them. Segments are immutable, so an outdated location fails to read but never yields other data.
 func (fs *FS) Locate(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, q vfs.LocateRequest) (l vfs.Layout, ok bool, err error) {
-	if fs.o.Locate == nil || ino >= fsapi.FirstVirtualIno || q.Off < 0 {
+	if fs.o.Locate == nil || ino >= fsapi.FirstVirtualIno || q.Off < 0 || flags&vfs.OpenUncached != 0 { // the session's node has caches, too
 		return l, false, nil
 	}
 	n, err := fs.names.pinNode(ctx, ino)

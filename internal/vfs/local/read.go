@@ -21,7 +21,7 @@ func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 	if off < 0 {
 		return 0, fsapi.Errorf(fsapi.Invalid, "offset %d is negative", off)
 	}
-	ctx = f.classifyRead(ctx, off, len(p))
+	ctx = f.classifyRead(f.readBack.Context(ctx), off, len(p))
 	sequential, cold := f.recordRead(off, len(p))
 	if cold {
 		f.readAhead(ctx, off, off+int64(len(p)))
@@ -29,6 +29,9 @@ func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 	var n int
 	var stored bool
 	err := awaitRead(ctx, &f.fs.volume, &f.gaveUpAt, func(ctx context.Context) (err error) {
+		if err := f.flushForReadBack(ctx); err != nil {
+			return err
+		}
 		n, stored, err = f.fs.read(ctx, f.n, p, off, sequential, f.cred.Call.Session)
 		return err
 	})
@@ -136,7 +139,7 @@ func (v *volume) readStored(ctx context.Context, n *node, p []byte, off int64, s
 		}
 		part := p[:min(end-off, int64(len(p)))]
 		read := func(e *fsapi.Extent, at int64, p []byte) error { return v.readExtent(ctx, n, e, at, p) }
-		if err := vfs.ReadExtents(v.o.Blob, v.vol, exts, part, off, read); err != nil {
+		if err := vfs.ReadExtents(prefetcherFor(ctx, v), v.vol, exts, part, off, read); err != nil {
 			return err
 		}
 		p, off = p[len(part):], off+int64(len(part))

@@ -72,7 +72,7 @@ func (a *readAhead) windowSize(hinted bool) int64 {
 // readAhead prefetches [at, end) and the window after it, once half of the previous window is consumed. It runs before
 // the read: one reader has several reads in flight, and each would otherwise fetch its few chunks separately.
 func (f *file) readAhead(ctx context.Context, at, end int64) {
-	if f.fs.o.ReadAheadBytes <= 0 || f.flags&vfs.OpenDirect != 0 {
+	if f.fs.o.ReadAheadBytes <= 0 || f.flags&(vfs.OpenDirect|vfs.OpenUncached) != 0 {
 		return
 	}
 	hintedEnd, hinted := vfs.ReadEnd(ctx)

@@ -34,7 +34,7 @@ type extentLookup func(ctx context.Context, off, limit int64, sequential bool) (
 // read it or is about to.
 func (v *volume) classifyRead(ctx context.Context, flags vfs.OpenFlags, size, off, end int64, lookup extentLookup) (_ context.Context, isAccess bool) {
 	e := scanRegionsOf(size)
-	if flags&vfs.OpenScan != 0 || e.contain(off, end) {
+	if flags&(vfs.OpenScan|vfs.OpenUncached) != 0 || e.contain(off, end) {
 		return blob.Scanning(ctx), false
 	}
 	if off > 0 && off <= e.head {

@@ -177,6 +177,9 @@ func (v snapshotView) listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.In
 func (v snapshotView) open(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error) {
 	id, origIno := splitSnapIno(ino)
 	f := &snapshotFile{fs: v.fs, id: id, origIno: origIno, flags: flags}
+	if flags&vfs.OpenUncached != 0 {
+		f.readBack = newReadBack(f.extentsAt)
+	}
 	err := v.withInode(ctx, ino, func(tx *meta.Tx, in *meta.Inode) error {
 		f.attr = snapshotAttr(id, in.Attr)
 		switch {
@@ -215,6 +218,8 @@ type snapshotFile struct {
 	attr    fsapi.Attr
 	closed  atomic.Bool
 
+	readBack *blob.ReadBack // nil without vfs.OpenUncached
+
 	mu      sync.Mutex
 	extents extentCache
 	nextOff int64 // the end of the last read, to detect sequential reading
@@ -250,7 +255,7 @@ func (f *snapshotFile) ReadAt(ctx context.Context, p []byte, off int64) (int, er
 		return 0, nil
 	}
 	p = p[:min(int64(len(p)), f.attr.Size-off)]
-	ctx, _ = f.fs.classifyRead(ctx, f.flags, f.attr.Size, off, off+int64(len(p)), f.extentsAt)
+	ctx, _ = f.fs.classifyRead(f.readBack.Context(ctx), f.flags, f.attr.Size, off, off+int64(len(p)), f.extentsAt)
 	f.mu.Lock()
 	sequential := off == f.nextOff && off > 0
 	f.nextOff = off + int64(len(p))
@@ -274,7 +279,7 @@ func (f *snapshotFile) ReadAt(ctx context.Context, p []byte, off int64) (int, er
 // because the snapshot was deleted.
 func (f *snapshotFile) readExtents(ctx context.Context, exts []fsapi.Extent, p []byte, off int64) error {
 	ctx = blob.ForReadOf(ctx, len(p))
-	err := vfs.ReadExtents(f.fs.o.Blob, f.fs.vol, exts, p, off, func(e *fsapi.Extent, at int64, p []byte) error {
+	err := vfs.ReadExtents(prefetcherFor(ctx, &f.fs.volume), f.fs.vol, exts, p, off, func(e *fsapi.Extent, at int64, p []byte) error {
 		return f.readExtent(ctx, e, at, p)
 	})
 	if err == nil {

@@ -28,6 +28,8 @@ const (
 	Query = "strake-import"
 	// Header has the length and the SHA-256 of a Change's JSON, so that the signature covers it.
 	Header = "X-Strake-Import"
+	// UncachedHeader, with any value, makes a signed GetObject read the drives, past every cache.
+	UncachedHeader = "X-Strake-Uncached"
 	// TrailerSize is the length of the CRC behind the content, in bytes.
 	TrailerSize = 8
 	// MaxParts limits the parts of a multipart version.
