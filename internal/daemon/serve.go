@@ -85,6 +85,7 @@ func Serve(ctx context.Context, again <-chan struct{}, cfg config.Config, out io
 	}
 	store.ShareMemory(&cfg)
 	store.WarnOfMemory(&cfg, memory.ReadMachine(), log)
+	store.WarnOfOpenFiles(osfs.OpenFileLimit(), log)
 
 	defer client.EndRestart(cfg.Data.Dir)
 	memory.PaceGC(ctx)

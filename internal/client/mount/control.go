@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -86,8 +87,12 @@ func (m *remoteMount) listen() (stop func(), err error) {
 	m.replies.Go(func() { // until the listener is closed
 		for {
 			c, err := l.Accept()
-			if err != nil {
+			if errors.Is(err, net.ErrClosed) {
 				return
+			}
+			if err != nil { // temporary, as with too many open files
+				time.Sleep(100 * time.Millisecond)
+				continue
 			}
 			m.replies.Go(func() { m.serveControl(c) })
 		}

@@ -21,7 +21,7 @@ func (s *Server) openPlain() (err error) {
 		return fsapi.Errorf(fsapi.NotSupported, "the mount option plain_cache needs Linux 6.9 or newer, built with CONFIG_FUSE_PASSTHROUGH: leave it out")
 	}
 	s.r.plain, err = plain.New(plain.Options{
-		FS: o.FS, Dir: o.PlainDir, Max: o.PlainCache, Kernel: s.kernel, Log: o.Log,
+		FS: o.FS, Dir: o.PlainDir, Max: o.PlainCache, MaxCopies: osfs.OpenFileLimit() / 16, Kernel: s.kernel, Log: o.Log,
 		Free: func() (int64, error) {
 			c, err := osfs.OS{}.StatFS(o.PlainDir)
 			return c.Avail, err

@@ -76,15 +76,17 @@ type pageFetch struct {
 	err   error
 }
 
-// cacheFile is a sparse copy of one table object.
+// cacheFile is a sparse copy of one table object. Each access opens it, since there can be more tables than descriptors.
 type cacheFile struct {
 	id        salt
+	fs        osfs.FS
+	path      string
 	elem      *list.Element
 	accounted []uint64 // a bit for each page that counts against the limit; guarded by pageCache.mu
 	size      int64    // their bytes; guarded by pageCache.mu
 
-	mu sync.RWMutex
-	f  osfs.File // nil: dropped; guarded by mu
+	mu      sync.RWMutex
+	dropped bool // guarded by mu
 }
 
 func newPageCache(ctx context.Context, fs osfs.FS, dir string, o *Options, r *bucketClient) *pageCache {
@@ -115,15 +117,14 @@ func (c *pageCache) loadExisting(entries []tableEntry) error {
 			}
 			continue
 		}
-		if cf := c.file(id, true); cf != nil { // count the full length; reads detect the holes
-			c.accountAndEvict(cf, 0, cf.length())
+		if info, err := c.fs.Stat(path.Join(c.dir, name)); err == nil { // count the full length; reads detect the holes
+			c.accountAndEvict(c.file(id, true), 0, info.Size())
 		}
 	}
 	return nil
 }
 
-// file returns a table's cache file and marks it as recently used. It returns nil if there is none and create is false
-// or creation fails.
+// file returns a table's cache file and marks it as recently used. It returns nil if there is none and create is false.
 func (c *pageCache) file(id salt, create bool) *cacheFile {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -134,11 +135,7 @@ func (c *pageCache) file(id salt, create bool) *cacheFile {
 	if !create {
 		return nil
 	}
-	f, err := c.fs.OpenFile(path.Join(c.dir, hex.EncodeToString(id[:])), os.O_RDWR|os.O_CREATE, 0o600)
-	if err != nil {
-		return nil
-	}
-	cf := &cacheFile{id: id, f: f}
+	cf := &cacheFile{id: id, fs: c.fs, path: path.Join(c.dir, hex.EncodeToString(id[:]))}
 	cf.elem = c.fileLRU.PushFront(cf)
 	c.files[id] = cf
 	return cf
@@ -165,7 +162,7 @@ func (c *pageCache) accountAndEvict(cf *cacheFile, page, n int64) {
 	}
 	c.mu.Unlock()
 	for _, v := range victims {
-		v.closeAndRemove(c)
+		v.remove()
 	}
 }
 
@@ -185,68 +182,55 @@ func (c *pageCache) evictTable(id salt) {
 	}
 	c.mu.Unlock()
 	if cf != nil {
-		cf.closeAndRemove(c)
+		cf.remove()
 	}
 }
 
-func (c *pageCache) close() error {
+// close waits for the accesses in progress. The files stay for the next start.
+func (c *pageCache) close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	var errs []error
 	for _, cf := range c.files {
-		cf.mu.Lock()
-		errs = append(errs, cf.f.Close())
-		cf.f = nil
-		cf.mu.Unlock()
+		cf.drop()
 	}
 	clear(c.files)
-	return errors.Join(errs...)
 }
 
-// closeAndRemove deletes the file. The next start removes it if that fails.
-func (cf *cacheFile) closeAndRemove(c *pageCache) {
+func (cf *cacheFile) drop() {
 	cf.mu.Lock()
 	defer cf.mu.Unlock()
-	if cf.f == nil {
-		return
-	}
-	_ = cf.f.Close()
-	cf.f = nil
-	_ = c.fs.Remove(path.Join(c.dir, hex.EncodeToString(cf.id[:])))
+	cf.dropped = true
 }
 
-func (cf *cacheFile) length() int64 {
-	cf.mu.RLock()
-	defer cf.mu.RUnlock()
-	if cf.f == nil {
-		return 0
-	}
-	fi, err := cf.f.Stat()
-	if err != nil {
-		return 0
-	}
-	return fi.Size()
+// remove deletes the file. The next start removes it if that fails.
+func (cf *cacheFile) remove() {
+	cf.drop()
+	_ = cf.fs.Remove(cf.path)
 }
 
 // read reports whether it could fill p.
 func (cf *cacheFile) read(p []byte, off int64) bool {
-	cf.mu.RLock()
-	defer cf.mu.RUnlock()
-	if cf.f == nil {
-		return false
-	}
-	n, _ := cf.f.ReadAt(p, off)
-	return n == len(p)
+	return cf.access(os.O_RDONLY, osfs.File.ReadAt, p, off)
 }
 
 func (cf *cacheFile) write(p []byte, off int64) bool {
+	return cf.access(os.O_WRONLY|os.O_CREATE, osfs.File.WriteAt, p, off)
+}
+
+// access opens the file, and reports whether transfer has moved all of p.
+func (cf *cacheFile) access(flag int, transfer func(osfs.File, []byte, int64) (int, error), p []byte, off int64) bool {
 	cf.mu.RLock()
 	defer cf.mu.RUnlock()
-	if cf.f == nil {
+	if cf.dropped {
 		return false
 	}
-	_, err := cf.f.WriteAt(p, off)
-	return err == nil
+	f, err := cf.fs.OpenFile(cf.path, flag, 0o600)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	n, _ := transfer(f, p, off)
+	return n == len(p)
 }
 
 // accountPage sets page p's bit, and returns 1 if it was clear and 0 otherwise. REQUIRES: pageCache.mu held.
@@ -263,7 +247,7 @@ func (cf *cacheFile) accountPage(p int64) int64 {
 
 // putOnDisk caches consecutive sealed pages, starting at page. It ignores errors, because pages can be fetched again.
 func (c *pageCache) putOnDisk(id salt, sealed []byte, page int64) {
-	if cf := c.file(id, true); cf != nil && cf.write(sealed, pageOffset(page)) {
+	if cf := c.file(id, true); cf.write(sealed, pageOffset(page)) {
 		c.accountAndEvict(cf, page, int64(len(sealed)))
 	}
 }

@@ -347,7 +347,7 @@ func (s *store) releaseResources() error {
 		errs = append(errs, s.tableFS.close())
 	}
 	if s.cache != nil {
-		errs = append(errs, s.cache.close())
+		s.cache.close()
 	}
 	if s.lease != nil {
 		errs = append(errs, s.lease.release())

@@ -68,7 +68,8 @@ type Options struct {
 	// Log receives messages for operators; nil is slog.Default.
 	Log *slog.Logger
 
-	diskUnit int64 // the largest memtable that suits the disk, in bytes; 0 if MemTableBytes was given
+	diskUnit  int64 // the largest memtable that suits the disk, in bytes; 0 if MemTableBytes was given
+	openFiles int   // the store's share of the descriptors
 }
 
 func (o *Options) setDefaults() {
@@ -261,7 +262,7 @@ func (d *database) options(o Options, cache *pebble.Cache) *pebble.Options {
 		L0CompactionThreshold:       4,
 		LBaseMaxBytes:               max(64<<20, 2*o.MemTableBytes),
 		CompactionConcurrencyRange:  func() (int, int) { return 1, 2 },
-		MaxOpenFiles:                1000,
+		MaxOpenFiles:                o.openFiles,
 		BytesPerSync:                512 << 10,
 		// Shortens the final sync of a WAL, which runs under Pebble's locks.
 		WALBytesPerSync: 512 << 10,

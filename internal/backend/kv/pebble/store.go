@@ -12,6 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 )
 
 // store implements kv.Store on a Pebble directory. It holds the directory lock and the block cache for its whole
@@ -46,6 +47,7 @@ func newStore(o Options, fs vfs.FS) (*store, error) {
 		return nil, err
 	}
 	o.sizeForDisk(fs)
+	o.openFiles = openFiles.take(osfs.OpenFileLimit())
 	// Pebble takes what memtables occupy out of the cache.
 	s := &store{o: o, baseFS: fs, fs: fs, lock: lock, cache: pebble.NewCache(o.CacheBytes + memTables*o.MemTableBytes)}
 	s.readers.New = func() any { return &reader{} }
@@ -104,5 +106,6 @@ func (s *store) Close() error {
 		err = d.close()
 	}
 	s.cache.Unref()
+	openFiles.release(s.o.openFiles)
 	return errors.Join(err, fsapi.Wrap(fsapi.IO, s.lock.Close(), "kv: unlock "+s.o.Dir))
 }

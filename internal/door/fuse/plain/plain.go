@@ -43,12 +43,13 @@ type Kernel interface {
 
 // Options of New. All are needed.
 type Options struct {
-	FS     vfs.FS
-	Dir    string                // the directory in which copies are created
-	Free   func() (int64, error) // returns the free bytes in Dir
-	Max    int64                 // limit of the total size of the copies, in bytes
-	Kernel Kernel
-	Log    *slog.Logger
+	FS        vfs.FS
+	Dir       string                // the directory in which copies are created
+	Free      func() (int64, error) // returns the free bytes in Dir
+	Max       int64                 // limit of the total size of the copies, in bytes
+	MaxCopies int                   // limit of their number; each takes a descriptor
+	Kernel    Kernel
+	Log       *slog.Logger
 }
 
 // Cache has the copies of one mount. Safe for concurrent use.
@@ -66,6 +67,7 @@ type Cache struct {
 	stale     map[*file]bool      // files whose copy needs an update; guarded by mu
 	refreshed chans.Broadcast     // notified when a stale copy has become current
 	usedBytes int64               // bytes of all copies; guarded by mu
+	copies    int                 // their number; guarded by mu
 	uses      uint64              // number of opens, the clock of the LRU order; guarded by mu
 }
 
@@ -292,6 +294,7 @@ func (c *Cache) dropLocked(f *file) {
 	c.o.Kernel.UnregisterBacking(f.copy.id)
 	_ = f.copy.f.Close()
 	c.usedBytes -= f.copy.size
+	c.copies--
 	f.copy = nil
 	delete(c.stale, f)
 }

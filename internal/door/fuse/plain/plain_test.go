@@ -102,7 +102,7 @@ func newRig(t *testing.T, most int64) *rig {
 	t.Helper()
 	r := &rig{T: t, fs: &observed{model.New(model.Options{}), func() {}}, k: &kernel{files: map[int32]*os.File{}}, free: 1 << 40}
 	var err error
-	r.Cache, err = New(Options{FS: r.fs, Dir: t.TempDir(), Free: func() (int64, error) { return r.free, nil }, Max: most, Kernel: r.k, Log: slog.New(slog.DiscardHandler)})
+	r.Cache, err = New(Options{FS: r.fs, Dir: t.TempDir(), Free: func() (int64, error) { return r.free, nil }, Max: most, MaxCopies: 3, Kernel: r.k, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -398,5 +398,19 @@ func TestGrowingCopy(t *testing.T) {
 	}
 	if u := r.Open(idle); u.BackingID != 0 {
 		t.Error("there is more than there is room for")
+	}
+}
+
+func TestCopiesStayWithinTheirDescriptors(t *testing.T) {
+	r := newRig(t, 1<<30)
+	var inos [4]fsapi.Ino
+	for i := range inos {
+		inos[i] = r.write(string(rune('a'+i)), 0, noise(minSize), 0)
+		r.hot(inos[i], minSize).Close()
+	}
+	for i, ino := range inos {
+		if has := r.Open(ino).BackingID != 0; has != (i > 0) {
+			t.Errorf("file %d has a copy: %v", i, has)
+		}
 	}
 }

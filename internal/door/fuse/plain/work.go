@@ -81,7 +81,7 @@ func (c *Cache) fill(f *file) error {
 		return err
 	}
 	defer func() { _ = from.Close() }()
-	if size < minSize || f.bytesRead.Load() < minReads*size || !c.evictFor(size) {
+	if size < minSize || f.bytesRead.Load() < minReads*size || !c.evictFor(size) || !c.freeDescriptor() {
 		return nil
 	}
 	p := &backingFile{size: size}
@@ -125,6 +125,7 @@ func (c *Cache) publish(f *file, p *backingFile, changes int) error {
 		return errors.Join(err, p.f.Close())
 	}
 	f.copy = p
+	c.copies++
 	c.usedBytes += p.size
 	return nil
 }
@@ -154,6 +155,18 @@ func (c *Cache) evictFor(size int64) bool {
 		c.dropLocked(f)
 	}
 	return true
+}
+
+// freeDescriptor reports whether there may be one more copy. At the limit, it drops the unused one that was least recently opened.
+func (c *Cache) freeDescriptor() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.copies >= c.o.MaxCopies {
+		if idle := c.idleLocked(); len(idle) > 0 {
+			c.dropLocked(idle[0])
+		}
+	}
+	return c.copies < c.o.MaxCopies
 }
 
 // idleLocked returns the files whose copies are unused, least recently opened first.
