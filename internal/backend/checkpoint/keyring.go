@@ -16,7 +16,7 @@ import (
 const usualKeyringBytes = 64 << 10
 
 func keyringOn(ctx context.Context, d drive.Drive) ditto.File {
-	return keyring.Twice(drive.SmallBlobs(ctx, d, usualKeyringBytes), nameKeyring)
+	return keyring.Twice(drive.SmallBlobs(drive.Uncached(ctx), d, usualKeyringBytes), nameKeyring)
 }
 
 // readKeyrings returns the distinct contents of both copies on each drive, damaged ones included.

@@ -90,7 +90,7 @@ func openBlob(ctx context.Context, d drive.Drive, o blobID, storeKey []byte) (*b
 }
 
 func (r *blobReader) readFull(ctx context.Context, p []byte, off int64) error {
-	n, err := r.d.ReadAt(ctx, r.name(), off, p)
+	n, err := r.d.ReadAt(drive.Uncached(ctx), r.name(), off, p) // a blob that has been read counts as a good copy (D35)
 	if n == len(p) {
 		return nil
 	}

@@ -84,9 +84,9 @@ func (s *Scrubber) Failure() error {
 
 // Scope selects what Scrub reads and repairs.
 type Scope struct {
-	// Deep reads large objects too. Otherwise only their presence and size are checked.
+	// Deep reads the engine's files and large objects too. Otherwise only their presence and size are checked.
 	Deep bool
-	// Repair lets the Checks repair. With Deep, the engine is verified and repaired too.
+	// Repair lets the Checks repair. With Deep, the engine is repaired too.
 	Repair bool
 	// KeepCopies prevents the rewriting of damaged copies. Set it if the engine's own content may be wrong.
 	KeepCopies bool
@@ -107,10 +107,11 @@ type Finding struct {
 // outage is not damage (D28).
 type Check func(context.Context, Scope) ([]Finding, error)
 
-// Scrub verifies the engine, the small objects and the copy on each reachable drive, and returns the damage that
-// it found outside the engine. It fails if the engine stays damaged or unreadable, or if a copy cannot be
+// Scrub verifies the engine, the small objects and the copy on each reachable drive, past every cache (D35). It returns the
+// damage that it found, but that of the engine only if it may not repair it. It fails if the engine or a copy cannot be
 // repaired. Otherwise it returns fsapi.CodeOutage if an object or a copy could not be read.
 func (s *Scrubber) Scrub(ctx context.Context, sc Scope) (found []Finding, err error) {
+	ctx = drive.Uncached(ctx)
 	var unchecked []error
 	for _, check := range s.o.Checks {
 		more, err := check(ctx, sc)
@@ -149,6 +150,12 @@ func (s *Scrubber) scrubCopies(ctx context.Context, sc Scope, unchecked *[]error
 	rewrite := len(damaged) > 0 && !sc.KeepCopies
 	if rewrite || sc.Deep && sc.Repair { // first, because a rewrite replaces the copies that could repair the engine
 		err = s.scrubEngine(ctx)
+	} else if sc.Deep {
+		if bad := s.o.Engine.Scrub(ctx); errors.Is(bad, fsapi.Corrupt) {
+			found = append(found, Finding{Err: bad})
+		} else {
+			*unchecked = append(*unchecked, bad)
+		}
 	}
 	if err != nil || !rewrite {
 		return found, cmp.Or(err, ctx.Err())
@@ -166,7 +173,7 @@ func (s *Scrubber) scrubCopies(ctx context.Context, sc Scope, unchecked *[]error
 
 // verify checks that a drive has all that was written to it.
 func (s *Scrubber) verify(ctx context.Context, d drive.Drive, deep bool) error {
-	if err := checkpoint.Verify(drive.Uncached(ctx), d, s.o.Key, s.o.Shipped, deep); err != nil {
+	if err := checkpoint.Verify(ctx, d, s.o.Key, s.o.Shipped, deep); err != nil {
 		return err
 	}
 	return checkpoint.VerifyKeyring(ctx, d, s.o.Shipped(), s.o.ValidKeyring)

@@ -114,7 +114,10 @@ func lockFor(path string) (unlock func()) {
 }
 
 func (v vitalFS) OpenFile(path string, flag int, perm fs.FileMode) (osfs.File, error) {
-	if f, ok := v.file(path); ok && flag == os.O_RDONLY {
+	if flag&osfs.NoCache != 0 { // the device decides which copy is good
+		v.FS = osfs.Uncached(v.FS)
+	}
+	if f, ok := v.file(path); ok && flag&^osfs.NoCache == os.O_RDONLY {
 		s := f.Load()
 		if path = s.Source; s.Err != nil && !osfs.Exists(v.FS, path) && osfs.Exists(v.FS, path+ditto.Suffix) {
 			return nil, s.Err // damaged, which must not pass for absent
@@ -216,8 +219,10 @@ func checkFiles(n *Node, repair bool) (found []ditto.Finding) {
 	if n.Keys != nil {
 		keys = n.Keys.Bytes() // not under the lock, for which a change of the keyring may be waiting
 	}
+	device := n.Dir
+	device.fs = osfs.Uncached(device.disk())
 	for _, name := range vitalNames {
-		f := n.Dir.vitalFile(name)
+		f := device.vitalFile(name)
 		unlock := lockFor(f.Name)
 		if f.Name == n.Dir.Keyring() {
 			found = append(found, checkKeyring(n, f, keys, repair)...)

@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/damage"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/erasure"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/metascrub"
@@ -109,7 +110,7 @@ func (n *Checker) Fsck(ctx context.Context, req api.Fsck, emit func(api.FsckEven
 		c.drives, c.metadata, c.oldFrames, c.segments, c.reportUnchecked, c.files, c.orphans, c.journal, c.copies, c.recordFindings,
 	}
 	for _, phase := range phases {
-		if err := phase(ctx); err != nil {
+		if err := phase(drive.Uncached(ctx)); err != nil {
 			return err
 		}
 		if err := c.emitErr(); err != nil {

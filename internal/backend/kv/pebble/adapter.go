@@ -4,6 +4,7 @@ import (
 	"io"
 	"os"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -21,7 +22,7 @@ func (a fsAdapter) open(name string, flag int) (vfs.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if isWAL(name) && flag != os.O_RDONLY {
+	if isWAL(name) && flag&os.O_RDWR != 0 {
 		return &walFile{file: file{f}, fs: a.fs}, nil
 	}
 	return file{f}, nil
@@ -48,6 +49,13 @@ func (a fsAdapter) Link(from, to string) error { return a.fs.Link(from, to) }
 
 // Open implements vfs.FS.
 func (a fsAdapter) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+	if slices.Contains(opts, vfs.OpenOption(fromDevice{})) {
+		f, err := a.open(name, os.O_RDONLY|osfs.NoCache)
+		if err != nil {
+			return nil, err
+		}
+		return &deviceFile{File: f}, nil
+	}
 	f, err := a.open(name, os.O_RDONLY)
 	if err == nil {
 		for _, o := range opts {

@@ -52,9 +52,6 @@ func (s *walStore) beginGeneration() {
 
 // Scrub implements kv.Scrubber.
 func (s *walStore) Scrub(ctx context.Context) error {
-	if err := s.verifyFile(path.Join(s.o.Dir, "MANIFEST"), (*database).verifyManifest); err != nil {
-		return err
-	}
 	if err := s.store.Scrub(ctx); err != nil {
 		return err
 	}

@@ -29,10 +29,13 @@ func (s *store) reportDamage(err error) {
 	}
 }
 
-// Scrub implements kv.Scrubber. It reads the files directly, because an iterator would hit the block cache and skip
+// Scrub implements kv.Scrubber. It reads the files from the device (D35): an iterator would hit the caches, and skip
 // blocks that only a compaction reads.
 func (s *store) Scrub(ctx context.Context) error {
 	known := s.damage.Load()
+	if err := s.verifyFile(path.Join(s.o.Dir, "MANIFEST"), (*database).verifyManifest); err != nil {
+		return err
+	}
 	var tables []string
 	if err := s.withDatabase(func(d *database) (err error) { tables, err = d.liveTablePaths(); return err }); err != nil {
 		return err
@@ -107,7 +110,7 @@ func (d *database) verifyTable(ctx context.Context, name string) error {
 }
 
 func (d *database) readTable(ctx context.Context, name string) error {
-	f, err := d.guard.Open(name)
+	f, err := d.guard.Open(name, fromDevice{})
 	if err != nil {
 		return err
 	}
@@ -130,7 +133,7 @@ func (d *database) verifyManifest() error {
 	if err != nil {
 		return err
 	}
-	f, err := d.guard.Open(desc.ManifestFilename)
+	f, err := d.guard.Open(desc.ManifestFilename, fromDevice{})
 	if errors.Is(err, os.ErrNotExist) {
 		return nil // the manifest has just been rotated
 	}

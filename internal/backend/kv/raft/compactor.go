@@ -79,7 +79,7 @@ func (lc *logCompactor) run(ctx context.Context) {
 		if wanted {
 			err = lc.createCheckpoint(ctx)
 		}
-		if err == nil && lc.node.log.size() > 2*lc.node.opts.LogBytes {
+		if err == nil && (lc.node.log.size() > 2*lc.node.opts.LogBytes || lc.node.log.hasDamage()) {
 			err = lc.truncateLog(ctx)
 		}
 		if err != nil && ctx.Err() == nil && !failing {
@@ -149,13 +149,15 @@ func (lc *logCompactor) linkTables(c *checkpoint) error {
 	return nil
 }
 
-// truncateLog drops flushed entries, except for the newest LogBytes and those after any checkpoint.
+// truncateLog drops flushed entries, except for those after any checkpoint, and the newest LogBytes of an intact log.
 func (lc *logCompactor) truncateLog(ctx context.Context) error {
 	index, err := lc.flushTables(ctx)
 	if err != nil {
 		return err
 	}
-	index = lc.node.log.indexRetaining(index, lc.node.opts.LogBytes)
+	if !lc.node.log.hasDamage() {
+		index = lc.node.log.indexRetaining(index, lc.node.opts.LogBytes)
+	}
 	lc.mu.Lock()
 	for _, c := range lc.checkpoints {
 		index = min(index, c.pos.index)

@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -196,5 +197,46 @@ func TestScrubOfFollower(t *testing.T) {
 		wantKind(t, n.Scrub(t.Context()), fsapi.Corrupt)
 		harness.Until(t, "the follower reports it", func() bool { return fsapi.KindOf(n.Status().Failure) == fsapi.Corrupt })
 		must(t, leader.Scrub(t.Context()))
+	})
+}
+
+// Every voter replaces its damaged log by itself, so the group starts again even if all had one.
+func TestScrubRepairsTheLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(3)
+		s.change = hasty
+		g := s.start(t)
+		defer func() { g.Close() }()
+		for round := range 4 {
+			if round != 1 { // then the log has no entries
+				put(t, g, fmt.Sprint(round), "v")
+				must(t, g.Sync(t.Context()))
+			}
+			for _, n := range g.nodes {
+				must(t, n.log.verify(t.Context()))
+				name := n.log.filePath(n.log.currentFiles()[0].number)
+				f, err := n.opts.FS.OpenFile(name, os.O_RDWR, 0)
+				must(t, err)
+				switch round {
+				case 2:
+					err = f.Truncate(headerLen)
+				case 3:
+					err = n.opts.FS.Remove(name)
+				default:
+					_, err = f.WriteAt([]byte("damage"), headerLen)
+				}
+				must(t, errors.Join(err, f.Close()))
+				must(t, n.Scrub(t.Context()))
+			}
+		}
+		put(t, g, "last", "v")
+		must(t, g.Sync(t.Context()))
+		must(t, g.Close())
+		g = s.start(t)
+		for _, key := range []string{"0", "2", "3", "last"} {
+			if get(t, g, key) != "v" {
+				t.Errorf("key %s is lost", key)
+			}
+		}
 	})
 }

@@ -72,8 +72,10 @@ type entrySlot struct {
 // logFile is an open file of the log. The last one to release it closes it.
 type logFile struct {
 	osfs.File
-	number uint64
-	refs   atomic.Int32
+	number  uint64
+	refs    atomic.Int32
+	durable atomic.Int64 // bytes of the header and the valid frames
+	damaged atomic.Bool  // set by a scrub
 }
 
 func (f *logFile) release() {
@@ -264,6 +266,7 @@ func (l *raftLog) replayFrames(data []byte, end int64) error {
 		return fsapi.Errorf(fsapi.Corrupt, "kv: file %d is damaged at byte %d, before its end: this node may have lost votes or acknowledged entries; remove the node and join it again under a new number", f.number, off)
 	}
 	l.end = off
+	f.durable.Store(off)
 	return nil
 }
 
@@ -385,6 +388,7 @@ func (l *raftLog) rotate() error {
 	}
 	lf := &logFile{File: f, number: number}
 	lf.refs.Store(1)
+	lf.durable.Store(end)
 	l.end, l.fileSize, l.mustRotate = end, end+zeroFillBytes, false
 	l.marker = l.marker.advance(l.fs, l.dir, logMarker{number: number, size: l.fileSize})
 	l.mu.Lock()
@@ -411,7 +415,7 @@ func (l *raftLog) save(s logState, entries []*pb.Entry) error {
 	if n := len(entries); n > 0 {
 		f.last = entries[n-1].GetIndex()
 	}
-	if l.mustRotate || l.end >= l.rotateBytes {
+	if l.mustRotate || l.end >= l.rotateBytes || l.files[len(l.files)-1].damaged.Load() {
 		if err := l.rotate(); err != nil {
 			l.mustRotate = true
 			return err
@@ -431,6 +435,7 @@ func (l *raftLog) save(s logState, entries []*pb.Entry) error {
 	l.trimCache()
 	l.mu.Unlock()
 	l.end += int64(len(l.buf))
+	file.durable.Store(l.end)
 	l.marker = l.marker.advance(l.fs, l.dir, logMarker{number: file.number, size: l.fileSize})
 	if cap(l.buf) > 4*zeroFillBytes {
 		l.buf = nil
@@ -479,7 +484,7 @@ func (l *raftLog) removeObsoleteFiles() error {
 	l.mu.Unlock()
 	for _, f := range old {
 		f.release()
-		if err := l.fs.Remove(l.filePath(f.number)); err != nil {
+		if err := l.fs.Remove(l.filePath(f.number)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return diskError(err, "remove "+l.filePath(f.number)) // openLog removes it
 		}
 	}

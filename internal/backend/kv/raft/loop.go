@@ -543,9 +543,10 @@ func (l *loop) onHeartbeat() {
 
 // truncateLog drops the entries up to index, which must be flushed to the tables.
 func (l *loop) truncateLog(index uint64) error {
-	if index <= l.state.compacted.index {
+	if index <= l.state.compacted.index && !l.log.hasDamage() { // a damaged file may hold only the state
 		return nil
 	}
+	index = max(index, l.state.compacted.index)
 	defer l.beginDiskIO()()
 	term, err := l.log.Term(index)
 	if err != nil {

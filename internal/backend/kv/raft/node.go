@@ -316,9 +316,14 @@ func (n *Node) closeFiles() error {
 	return errors.Join(append(errs, n.unlockDir())...)
 }
 
-// Scrub verifies this node's tables, as kv.Engine.Scrub does. Damage appears in Status.Failure and makes a leader step
-// down. It returns fsapi.Closed if a snapshot replaces the tables meanwhile.
-func (n *Node) Scrub(ctx context.Context) error { return n.replica.currentTables().Scrub(ctx) }
+// Scrub verifies this node's tables, as kv.Engine.Scrub does, and then its log, which it repairs. Damage to the tables appears in
+// Status.Failure and makes a leader step down. It returns fsapi.Closed if a snapshot replaces the tables meanwhile.
+func (n *Node) Scrub(ctx context.Context) error {
+	if err := n.replica.currentTables().Scrub(ctx); err != nil {
+		return err
+	}
+	return n.scrubLog(ctx)
+}
 
 // Scrub implements kv.Engine.
 func (l *Leader) Scrub(ctx context.Context) error { return l.node.Scrub(ctx) }
