@@ -16,6 +16,7 @@ import (
 	objecturl "github.com/strakefs/strake/internal/backend/object/url"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/store/billing"
 )
 
@@ -83,6 +84,9 @@ func (n *Node) OpenSharedDir(ctx context.Context, mode Mode) error {
 		}
 	}
 	switch {
+	case errors.Is(err, fsapi.NotExist) && strings.HasPrefix(n.Config.Engine.URL, "file:") && osfs.Exists(n.FS, n.Dir.bucket()):
+		return fsapi.Errorf(fsapi.NoDevice, "%s holds no Strake store, but %s has been the cache of one: is its disk mounted? "+
+			"For a new store, give another directory with --data", n.Config.Engine.URL, n.Dir.Path)
 	case errors.Is(err, fsapi.NotExist) && mode != OpenOrCreate:
 		return fsapi.Errorf(fsapi.NotExist, "%s holds no Strake store: make one with strake serve", n.Config.Engine.URL)
 	case errors.Is(err, fsapi.NotExist) && n.Config.Engine.TiKV():

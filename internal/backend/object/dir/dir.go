@@ -13,6 +13,9 @@
 // has no locks, conditions that need the lock are refused. Readers may see an object shortly before its name is
 // durable, but the write returns only afterwards.
 //
+// Outages: no descriptor outlives a call, and only the first write creates the directory. Once the store has been seen, a
+// missing or empty directory is fsapi.NoDevice. An I/O error counts as damage only if the device delivers other objects.
+//
 // A file is the body and a trailer of 40 bytes, numbers little-endian:
 //
 //	0   8  "strkobj" and the version of the format, 1
@@ -23,6 +26,7 @@
 package dir
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -31,9 +35,11 @@ import (
 	"os"
 	"path"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/backend/object/provider"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -51,7 +57,7 @@ const (
 // Options configure Open.
 type Options struct {
 	FS   osfs.FS // nil: osfs.OS
-	Path string  // absolute; created if missing
+	Path string  // absolute; the first write creates it
 
 	provider.Options
 }
@@ -67,10 +73,11 @@ func Open(o Options) (*provider.Store, error) {
 	}
 	o.Retry.Attempts = max(o.Retry.Attempts, 1)
 	b := &bucket{fs: o.FS, root: path.Clean(o.Path)}
-	if err := osfs.MkdirSynced(b.fs, path.Join(b.root, tempDir), 0o700); err != nil {
-		return nil, fsapi.Errorf(kindOf(err), "dir: open %s: %w", o.Path, err)
+	err := b.checkMounted()
+	if err == nil {
+		err = b.diagnose(b.clearTemps(), "")
 	}
-	if err := b.clearTemps(); err != nil {
+	if err != nil {
 		return nil, fsapi.Errorf(kindOf(err), "dir: open %s: %w", o.Path, err)
 	}
 	return provider.New(b, o.Options)
@@ -80,6 +87,9 @@ func Open(o Options) (*provider.Store, error) {
 type bucket struct {
 	fs   osfs.FS
 	root string
+
+	seen  atomic.Bool                 // the store has existed since Open
+	temps atomic.Pointer[fs.FileInfo] // of ~tmp, by which checkMounted recognizes the mount; may be nil
 
 	mu sync.Mutex // held while an object is replaced or removed
 }
@@ -99,7 +109,7 @@ func (b *bucket) file(key string) string { return path.Join(b.root, key) }
 // clearTemps removes temporary files that are older than staleTemp.
 func (b *bucket) clearTemps() error {
 	names, err := b.fs.ReadDir(path.Join(b.root, tempDir))
-	if err != nil {
+	if err != nil && !osfs.Absent(err) {
 		return err
 	}
 	for _, name := range names {
@@ -141,9 +151,29 @@ func classify(err error, verb string) error {
 	return fsapi.Wrap(kindOf(err), err, verb)
 }
 
+// readFlag returns the flags with which a call opens an object's file.
+func readFlag(ctx context.Context) int {
+	if drive.IsUncached(ctx) {
+		return os.O_RDONLY | osfs.NoCache
+	}
+	return os.O_RDONLY
+}
+
 // open opens an object's file and reads its trailer.
-func (b *bucket) open(key string) (osfs.File, object.Object, error) {
-	f, err := b.fs.OpenFile(b.file(key), os.O_RDONLY, 0)
+func (b *bucket) open(key string, flag int) (osfs.File, object.Object, error) {
+	f, o, err := b.tryOpen(key, flag)
+	if err = b.diagnose(err, key); fsapi.IsMediaError(err) { // an outage may have ended before the probe
+		f, o, err = b.tryOpen(key, flag)
+		err = b.diagnose(err, key)
+	}
+	if err == nil {
+		b.seen.Store(true)
+	}
+	return f, o, err
+}
+
+func (b *bucket) tryOpen(key string, flag int) (osfs.File, object.Object, error) {
+	f, err := b.fs.OpenFile(b.file(key), flag, 0)
 	if err != nil {
 		return nil, object.Object{}, classify(err, "open")
 	}
@@ -181,46 +211,61 @@ func (b *bucket) Get(ctx context.Context, key string, off, n int64) (io.ReadClos
 	if err := ctx.Err(); err != nil {
 		return nil, object.Object{}, err
 	}
-	f, o, err := b.open(key)
+	f, o, err := b.open(key, readFlag(ctx))
 	if err != nil || off >= o.Size {
 		if f != nil {
 			f.Close()
 		}
 		return nil, o, err
 	}
-	return body{io.NewSectionReader(f, off, min(n, o.Size-off)), f}, o, nil
+	n = min(n, o.Size-off)
+	var part io.Reader = io.NewSectionReader(objectFile{b, key, f}, off, n)
+	if drive.IsUncached(ctx) { // the kernel does not read ahead
+		part = bufio.NewReaderSize(part, int(min(n, 1<<20)))
+	}
+	return body{part, f}, o, nil
 }
 
 // body reads a range of an object's file.
 type body struct {
-	part *io.SectionReader
-	f    osfs.File
+	io.Reader
+	io.Closer
 }
 
-// Read implements io.Reader.
-func (b body) Read(p []byte) (int, error) {
-	n, err := b.part.Read(p)
-	if err != nil && err != io.EOF { //nolint:errorlint // the section's own
-		err = classify(err, "read")
+// objectFile classifies the errors of an open file.
+type objectFile struct {
+	b   *bucket
+	key string
+	f   osfs.File
+}
+
+// ReadAt implements io.ReaderAt.
+func (o objectFile) ReadAt(p []byte, off int64) (int, error) {
+	n, err := o.f.ReadAt(p, off)
+	if err == nil || errors.Is(err, io.EOF) {
+		return n, err
+	}
+	if err = o.b.diagnose(classify(err, "read"), o.key); fsapi.IsMediaError(err) {
+		// The descriptor may be from before an outage. The new bytes are not used, since they may be of another version.
+		if _, again := o.b.readDevice(o.key, p[n:], off+int64(n)); !fsapi.IsMediaError(again) {
+			err = fsapi.Errorf(fsapi.IO, "%v, which did not recur", err)
+		}
 	}
 	return n, err
 }
-
-// Close implements io.Closer.
-func (b body) Close() error { return b.f.Close() }
 
 // Head implements provider.API.
 func (b *bucket) Head(ctx context.Context, key string) (object.Object, provider.Mark, error) {
 	if err := ctx.Err(); err != nil {
 		return object.Object{}, "", err
 	}
-	o, err := b.stat(key)
+	o, err := b.stat(key, readFlag(ctx))
 	return o, provider.Mark(o.Version), err
 }
 
 // stat returns an object's attributes. It opens the file, which makes an NFS client revalidate its cache.
-func (b *bucket) stat(key string) (object.Object, error) {
-	f, o, err := b.open(key)
+func (b *bucket) stat(key string, flag int) (object.Object, error) {
+	f, o, err := b.open(key, flag)
 	if err != nil {
 		return o, err
 	}
@@ -234,7 +279,7 @@ const damagedVersion object.Version = "damaged"
 // entry is like stat, for listings and conditions. It also succeeds for a damaged file, which must neither fail
 // the listing of other objects nor prevent its own replacement.
 func (b *bucket) entry(key string) (object.Object, error) {
-	o, err := b.stat(key)
+	o, err := b.stat(key, os.O_RDONLY)
 	if !errors.Is(err, fsapi.Corrupt) && !fsapi.IsMediaError(err) {
 		return o, err
 	}
@@ -247,6 +292,13 @@ func (b *bucket) entry(key string) (object.Object, error) {
 
 // Delete implements provider.API.
 func (b *bucket) Delete(ctx context.Context, keys []string) error {
+	if err := b.checkMounted(); err != nil || !b.seen.Load() {
+		return err
+	}
+	return cmp.Or(b.diagnose(b.removeAll(ctx, keys), ""), b.checkMounted()) // or the missing files may still be there
+}
+
+func (b *bucket) removeAll(ctx context.Context, keys []string) error {
 	unlock, _, err := b.lock(ctx)
 	if err != nil {
 		return err

@@ -119,7 +119,7 @@ func TestLitter(t *testing.T) {
 func TestForeignFile(t *testing.T) {
 	m := osfstest.NewMem(osfstest.MemOptions{})
 	s := opened(t, dir.Options{FS: m, Path: "/b"})
-	if err := osfs.WriteSynced(m, "/b/foreign", []byte("not an object"), 0o600); err != nil {
+	if err := errors.Join(m.MkdirAll("/b", 0o700), osfs.WriteSynced(m, "/b/foreign", []byte("not an object"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := s.Stat(t.Context(), "foreign"); !errors.Is(err, fsapi.Corrupt) {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/object/provider"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -19,12 +20,21 @@ var errFull = errors.New("page is full")
 
 // List implements provider.API. Tokens are the last key of the page before.
 func (b *bucket) List(ctx context.Context, prefix, after, token string) (provider.Page, error) {
+	if err := b.checkMounted(); err != nil {
+		return provider.Page{}, err
+	}
 	w := walk{b: b, ctx: ctx, prefix: prefix, after: max(after, token)}
 	err := w.dir("")
 	if errors.Is(err, errFull) {
 		w.page.Next, err = w.page.Objects[pageSize-1].Key, nil
 	}
-	return w.page, err
+	switch {
+	case err != nil:
+		return w.page, b.diagnose(err, "")
+	case drive.IsUncached(ctx): // the kernel remembers the names on a disk that was pulled
+		return w.page, b.probe("")
+	}
+	return w.page, b.checkMounted()
 }
 
 // walk visits objects in the order of their keys.
@@ -43,10 +53,10 @@ func (w *walk) dir(at string) error {
 	}
 	names, err := w.b.fs.ReadDir(w.b.file(at))
 	if err != nil {
-		if kindOf(err) == fsapi.NotExist && at != "" {
-			return nil // an object, or gone meanwhile
+		if kindOf(err) == fsapi.NotExist {
+			return w.b.checkMounted() // an object, gone meanwhile, or a new store
 		}
-		return classifyInRoot(err, "list")
+		return classify(err, "list")
 	}
 	keys := make([]string, 0, 2*len(names))
 	for _, name := range names {
@@ -75,8 +85,10 @@ func (w *walk) visit(key string) error {
 		switch info, err := w.b.fs.Stat(w.b.file(path.Clean(key))); {
 		case err == nil && info.IsDir():
 			return w.dir(key)
-		case err == nil || kindOf(err) == fsapi.NotExist:
-			return nil // an object, or removed since ReadDir
+		case err == nil:
+			return nil // an object
+		case kindOf(err) == fsapi.NotExist:
+			return w.b.checkMounted() // removed since ReadDir
 		default:
 			return classify(err, "stat "+key)
 		}

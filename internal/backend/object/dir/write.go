@@ -56,12 +56,15 @@ func (b *bucket) begin(ctx context.Context, key string, o provider.PutOptions) (
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
+	if err := b.prepareWrite(); err != nil {
+		return nil, b.diagnose(err, key)
+	}
 	var nonce [16]byte
 	rand.Read(nonce[:])
 	temp := path.Join(b.root, tempDir, hex.EncodeToString(nonce[:]))
 	f, err := b.fs.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
-		return nil, classifyInRoot(err, "create")
+		return nil, b.diagnose(classifyInRoot(err, "create"), key)
 	}
 	return &upload{b: b, key: key, opts: o, temp: temp, file: f}, nil
 }
@@ -94,7 +97,7 @@ func (u *upload) Part(ctx context.Context, n int, body *io.SectionReader) error 
 			return fsapi.Errorf(fsapi.Invalid, "read the body: %w", err)
 		}
 		if _, err := u.file.WriteAt(p[:k], off+done); err != nil {
-			return classifyInRoot(err, "write")
+			return u.b.diagnose(classifyInRoot(err, "write"), u.key)
 		}
 		done += int64(k)
 	}
@@ -116,10 +119,10 @@ func (u *upload) Complete(ctx context.Context, _ int) (object.Version, error) {
 		err = u.file.Sync()
 	}
 	if err != nil {
-		return "", classifyInRoot(err, "write")
+		return "", u.b.diagnose(classifyInRoot(err, "write"), u.key)
 	}
 	if err := u.publish(ctx); err != nil {
-		return "", err
+		return "", u.b.diagnose(err, u.key)
 	}
 	u.dropLocked()
 	return object.Version(u.opts.Mark), nil
@@ -150,6 +153,9 @@ func (u *upload) dropLocked() {
 // publish gives the file the object's name, if the condition holds.
 func (u *upload) publish(ctx context.Context) error {
 	b, name := u.b, u.b.file(u.key)
+	if err := b.checkMounted(); err != nil { // the open file outlives a lazy unmount
+		return err
+	}
 	if err := osfs.MkdirSynced(b.fs, path.Dir(name), 0o700); err != nil {
 		return classifyInRoot(err, "make directory")
 	}
