@@ -119,7 +119,14 @@ func LockIsStale(lock io.Closer) bool {
 		return true
 	}
 	held, err := l.f.Stat()
-	return err != nil || !os.SameFile(named, held)
+	if err != nil || !os.SameFile(named, held) {
+		return true
+	}
+	raw, err := l.f.SyscallConn()
+	if err == nil {
+		_ = raw.Control(func(fd uintptr) { _, err = pread(int(fd), nil, 0) }) // ext4 still answers stat(2) after it has shut down
+	}
+	return errors.Is(err, syscall.EIO)
 }
 
 // StatFS is statfs(2).
