@@ -179,7 +179,7 @@ func (t *Tracker) find(id fsapi.DriveID) *Tracked {
 	return t.open[id]
 }
 
-// Returned records that a drive's machine has restarted, possibly from a backup. Reconciled is false until the
+// Returned records that a drive is back after an outage, possibly as an older image. Reconciled is false until the
 // drive's mark has been checked. It does not block.
 func (t *Tracker) Returned(id fsapi.DriveID) {
 	if d := t.find(id); d != nil {

@@ -1,6 +1,7 @@
 package dir
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"path"
@@ -42,7 +43,7 @@ func (d *Drive) loadMark() error {
 		return nil
 	}
 	if err != nil && !fsapi.IsDamage(err) {
-		return d.wrapError(err, "read the mark of", "")
+		return d.describe(err, "read the mark of", "")
 	}
 	m, err := identity.ParseAttachment(b)
 	a := &d.attached
@@ -55,6 +56,29 @@ func (d *Drive) loadMark() error {
 		a.dirty, a.uncleanSince = true, m.Since
 	}
 	return nil
+}
+
+// reloadMark reads the mark after an outage, which to the disk was a crash. Writing it back shows that the disk takes writes.
+func (d *Drive) reloadMark() error {
+	a, now := &d.attached, d.opts.Clock.Now()
+	a.mu.Lock()
+	if a.acknowledged {
+		a.uncleanSince, a.acknowledged = time.Time{}, false
+	}
+	a.mu.Unlock()
+	if err := d.loadMark(); err != nil {
+		return err
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.dirty && a.uncleanSince.IsZero() { // the disk has lost even the mark
+		a.uncleanSince = a.renewed
+	}
+	err := d.markLocked(identity.Attachment{Clean: !a.dirty, Since: cmp.Or(a.uncleanSince, now)}, now)
+	if fsapi.KindOf(err) == fsapi.NoSpace { // a full drive must open, so that blobs can be deleted
+		return nil
+	}
+	return missingDirAsIO(err)
 }
 
 // markDirty sets or renews the dirty mark before a write. A renewal stores the time of the previous one, so the

@@ -11,12 +11,20 @@
 //	.strake/owner        the store that owns the drive, with a second copy
 //	.strake/attachment   the dirty mark, which reveals an unclean shutdown
 //	.strake/lock         locked while the drive is open for writing
+//	.strake/probe        random bytes for probes, only where the identity is too small to have a block of its own
 //	.strake/tmp/         uncommitted blobs; emptied by Open
 //
 // # Durability
 //
 // A blob is written to a temporary file, synced, and linked to its name. It stays hidden from readers until its
 // directory has been synced too.
+//
+// # Life cycle
+//
+// After an error, a probe reads the drive's identity past the caches. If that fails too, the error is an outage, and the drive is
+// released: it holds no descriptor and no lock, so that its disk can be unmounted and mounted again. The first call that finds the
+// same identity and owner there opens it anew, and treats it as after a crash. A read counts as damage only if it fails again on a
+// newly opened file, between two probes that succeed.
 //
 // # Fencing
 //
@@ -25,31 +33,29 @@
 //
 // # Concurrency
 //
-// The lock order is writer.mu, Drive.measureMu, Drive.mu. Drive.mu is never held during I/O. attachment.mu is held
-// while the mark is written, and no other lock is acquired under it. A writer has at most one background write,
-// for which Commit, Abort and Close wait.
+// The lock order is writer.mu, Drive.measureMu, Drive.sessionMu, Drive.recordsMu, Drive.mu. Drive.mu is never held during I/O.
+// attachment.mu is held while the mark is written, and no other lock is acquired under it. A writer has at most one background
+// write, for which Commit, Abort and Close wait.
 package dir
 
 import (
 	"cmp"
 	"context"
-	"errors"
-	"io"
-	"io/fs"
+	"crypto/rand"
 	"maps"
-	"os"
 	"path"
 	"slices"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/drive/device"
 	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/keymutex"
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
@@ -57,6 +63,7 @@ const (
 	privateDir = ".strake"
 	markFile   = "attachment"
 	lockFile   = "lock"
+	probeFile  = "probe"
 	tempDir    = "tmp"
 )
 
@@ -107,13 +114,17 @@ type Options struct {
 	// Quota limits the total size of blobs in bytes. Zero means no limit. Replace may exceed it.
 	Quota int64
 	Write WriteMode
-	// OpenFiles limits the cache of read descriptors, not counting those in use. Zero means DefaultOpenFiles.
+	// OpenFiles limits the cache of read descriptors, not counting those in use. Zero means DefaultOpenFiles. All drives
+	// together cache at most a quarter of osfs.OpenFileLimit.
 	OpenFiles int
 	// Buffer is the size in bytes of each of a writer's two copy buffers, rounded up to osfs.DirectAlign. Zero
 	// means DefaultBuffer. Up to 8 idle buffers are pooled.
 	Buffer int
 	// Clock dates the dirty mark. Nil means the real clock, which matches the file system's times of blobs.
 	Clock clock.Clock
+	// OnReopen, if not nil, is called when the drive has been opened anew after an outage. UncleanSince then says which writes the
+	// disk may have lost. It must not wait for a call of the drive.
+	OnReopen func(*Drive)
 }
 
 func (o *Options) setDefaults() {
@@ -132,19 +143,29 @@ func roundUp(n int) int { return (n + osfs.DirectAlign - 1) / osfs.DirectAlign *
 
 // Drive is a directory that is open as a drive. Safe for concurrent use.
 type Drive struct {
-	opts      Options
-	fs        osfs.FS
-	info      drive.Info
-	lock      io.Closer // nil where the file system has no locks
-	direct    bool
-	links     atomic.Bool // false once the file system has refused a hard link
-	temps     atomic.Uint64
-	buffers   chan []byte // free buffers of opts.Buffer bytes
-	handles   handles
-	ownership *identity.Ownership // nil if ownership is not checked
+	opts        Options
+	fs          osfs.FS
+	info        drive.Info
+	identity    Identity
+	knownTraits atomic.Pointer[device.Traits] // see traits
+	direct      atomic.Bool
+	beside      atomic.Bool // see besidePrefix
+	ownPrefix   string      // besidePrefix, and a random part
+	links       atomic.Bool // false once the file system has refused a hard link
+	temps       atomic.Uint64
+	buffers     chan []byte // free buffers of opts.Buffer bytes
+	handles     handles
+	ownership   *identity.Ownership // nil if ownership is not checked
 
-	recordsMu sync.Mutex // held by CheckRecords
+	sessionMu sync.Mutex              // held while a session begins or ends
+	session   atomic.Pointer[session] // nil while the drive is released
+
+	hasProbeFile atomic.Bool
+
+	recordsMu sync.Mutex // held while a record or the probe file is repaired
 	damage    ditto.Log
+
+	replacing keymutex.Mutex // by blob: ntfs-3g, rclone and SMB remove a name before they rename a file to it
 
 	priority commitPriority
 	attached attachment
@@ -158,7 +179,7 @@ type Drive struct {
 	calls    int                // number of running calls
 	idle     chan struct{}      // closed when the last call ends after Close
 	commits  map[string]*commit // running commits, by blob name
-	unsynced map[string]bool    // names that could be neither synced nor removed; hidden until the next Open
+	unsynced map[string]bool    // names that could be neither synced nor removed; hidden until the next session
 	synced   map[string]bool    // directories whose names are durable
 	writers  map[*writer]struct{}
 }
@@ -189,135 +210,70 @@ func Open(o Options) (*Drive, error) {
 		return nil, err
 	}
 	d := &Drive{
-		opts: o, fs: o.FS,
+		opts: o, fs: o.FS, identity: id,
 		info: drive.Info{
 			ID: id.ID, Name: o.Name, Kind: "dir", Where: o.Path, Tier: o.Tier, Domain: o.Domain, Disk: o.Disk, Spindown: o.Spindown,
 		},
 
 		buffers: make(chan []byte, 8), idle: make(chan struct{}),
-		handles: newHandles(o.OpenFiles),
+		handles: newHandles(o.OpenFiles), ownPrefix: besidePrefix + rand.Text()[:8],
 		commits: map[string]*commit{}, unsynced: map[string]bool{}, synced: map[string]bool{}, writers: map[*writer]struct{}{},
 	}
 	d.links.Store(true)
 	d.used = drive.NewUsage(o.Clock, d.listCounted)
-	if o.ReadOnly {
-		if err := d.claim(); err != nil {
-			return nil, err
-		}
-		if err := d.countUsed(); err != nil {
-			return nil, err
-		}
-		return d, nil
-	}
-	if err := d.takeLock(); err != nil {
+	if err := d.open(); err != nil {
 		return nil, err
 	}
-	if err = d.claim(); err == nil { // claim first: the temporary files may belong to another server
-		err = errors.Join(d.clearTemps(), d.loadMark())
-	}
-	if err != nil {
-		return nil, errors.Join(err, d.unlock())
-	}
-	d.ownership = identity.NewOwnership(d.opts.Owner, o.Path, o.Clock.Now,
-		func(context.Context) (identity.Owner, error) { return d.readOwner() })
-	d.direct = o.Write == WriteDirect && d.probeDirect()
 	if err := d.countUsed(); err != nil {
-		return nil, errors.Join(err, d.unlock())
+		d.release(d.session.Load())
+		return nil, err
 	}
 	return d, nil
 }
 
-func (d *Drive) takeLock() error {
-	lock, err := d.fs.Lock(path.Join(d.opts.Path, privateDir, lockFile))
-	switch {
-	case err == nil:
-		d.lock = lock
-	case errors.Is(err, syscall.EWOULDBLOCK):
-		return fsapi.Errorf(fsapi.Busy, "drive %s in %s is in use by another process", d.info.ID, d.opts.Path)
-	case osfs.Lockless(err):
-	default:
-		return d.wrapError(err, "lock", "")
+func (d *Drive) open() error {
+	if d.opts.ReadOnly {
+		d.session.Store(&session{})
+		d.hasProbeFile.Store(osfs.Exists(d.fs, d.private(probeFile)))
+		return d.claim()
 	}
-	return nil
-}
-
-// Locked reports whether a process has the drive open for writing, by briefly taking its lock. It returns false
-// on a file system without locks.
-func Locked(fsys osfs.FS, root string) bool {
-	lock, err := fsys.Lock(path.Join(root, privateDir, lockFile))
-	if err == nil {
-		_ = lock.Close() // nothing was written
-	}
-	return errors.Is(err, syscall.EWOULDBLOCK)
-}
-
-func (d *Drive) unlock() error {
-	if d.lock == nil {
-		return nil
-	}
-	return d.lock.Close()
-}
-
-// clearTemps removes the uncommitted blobs that a crash has left.
-func (d *Drive) clearTemps() error {
-	tmp := path.Join(d.opts.Path, privateDir, tempDir)
-	if err := d.fs.MkdirAll(tmp, 0o700); err != nil {
-		return d.wrapError(err, "open", "")
-	}
-	names, err := d.fs.ReadDir(tmp)
-	if err != nil {
-		return d.wrapError(err, "open", "")
-	}
-	for _, name := range names {
-		if osfs.Leftover(name) {
-			continue
+	d.sessionMu.Lock()
+	defer d.sessionMu.Unlock()
+	return d.beginSession(func() error {
+		if err := d.claim(); err != nil {
+			return err
 		}
-		if err := osfs.RemoveSeen(d.fs, path.Join(tmp, name)); err != nil {
-			return d.wrapError(err, "remove the temporary file", name)
-		}
-	}
-	return nil
-}
-
-// probeDirect reports whether O_DIRECT works. It tries a write, because some file systems accept the open and
-// refuse only that.
-func (d *Drive) probeDirect() bool {
-	name := d.tempName()
-	f, err := d.fs.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL|osfs.DirectIO, 0o600)
-	if err != nil {
-		return false
-	}
-	_, err = f.Write(osfs.DirectBuffer(osfs.DirectAlign))
-	err = errors.Join(err, f.Close(), d.fs.Remove(name))
-	return err == nil
-}
-
-func (d *Drive) tempName() string {
-	var digits [16]byte
-	n := d.temps.Add(1)
-	for i := range digits {
-		digits[i] = "0123456789abcdef"[n>>(60-4*i)&15]
-	}
-	return path.Join(d.opts.Path, privateDir, tempDir, string(digits[:]))
+		d.ownership = identity.NewOwnership(d.opts.Owner, d.opts.Path, d.opts.Clock.Now,
+			func(context.Context) (identity.Owner, error) { return d.readOwner() })
+		return d.loadMark()
+	})
 }
 
 // enter registers a call, so that Close waits for the matching leave. It fails if ctx is done, or if the drive
-// is closed or known to have been taken over.
-func (d *Drive) enter(ctx context.Context, verb, name string) error {
-	if err := ctx.Err(); err != nil {
-		return d.wrapError(err, verb, name)
+// is closed, absent or known to have been taken over. With write, it also fails unless the drive can be written.
+func (d *Drive) enter(ctx context.Context, write bool, verb, name string) error {
+	if write && d.opts.ReadOnly {
+		return fsapi.Errorf(fsapi.ReadOnly, "drive %s: %s: it is open read-only here", d.info.Label(), drive.DescribeCall(verb, name))
 	}
-	if err := d.ownership.TakeoverError(); err != nil {
-		return d.wrapError(err, verb, name)
+	if err := cmp.Or(ctx.Err(), d.ownership.TakeoverError()); err != nil {
+		return d.describe(err, verb, name)
 	}
 	d.mu.Lock()
-	defer d.mu.Unlock()
 	if d.closed {
+		d.mu.Unlock()
 		return fsapi.Errorf(fsapi.Closed, "drive %s: %s: the drive is closed", d.info.Label(), drive.DescribeCall(verb, name))
 	}
 	d.calls++
-	return nil
+	d.mu.Unlock()
+	err := d.resume(ctx, write)
+	if err != nil {
+		d.leave()
+	}
+	return d.describe(err, verb, name)
 }
+
+// The values of the parameter write of enter.
+const reading, writing = false, true
 
 func (d *Drive) leave() {
 	d.mu.Lock()
@@ -329,19 +285,11 @@ func (d *Drive) leave() {
 }
 
 // enterBlob validates a blob's name and calls enter.
-func (d *Drive) enterBlob(ctx context.Context, verb, name string) error {
+func (d *Drive) enterBlob(ctx context.Context, write bool, verb, name string) error {
 	if err := drive.CheckName(name); err != nil {
 		return fsapi.Wrap(fsapi.Invalid, err, "drive "+d.info.Label()+": "+verb)
 	}
-	return d.enter(ctx, verb, name)
-}
-
-// enterWrite checks that the drive is writable and calls enterBlob.
-func (d *Drive) enterWrite(ctx context.Context, verb, name string) error {
-	if err := d.writable(verb, name); err != nil {
-		return err
-	}
-	return d.enterBlob(ctx, verb, name)
+	return d.enter(ctx, write, verb, name)
 }
 
 // commitOwnerAge is the maximum age of the ownership check on which a commit relies. A late commit only adds a
@@ -355,7 +303,7 @@ func (d *Drive) verifyOwner(ctx context.Context, age time.Duration, verb, name s
 	if err == nil {
 		return nil
 	}
-	return d.wrapError(err, verb, name)
+	return d.wrapError(cmp.Or(d.checkMounted(), err), verb, name)
 }
 
 // CheckOwner implements drive.OwnerChecker.
@@ -363,82 +311,26 @@ func (d *Drive) CheckOwner(ctx context.Context) error {
 	return d.verifyOwner(ctx, 0, "read the drive's owner", "")
 }
 
-func (d *Drive) writable(verb, name string) error {
-	if d.opts.ReadOnly {
-		return fsapi.Errorf(fsapi.ReadOnly, "drive %s: %s: it is open read-only here", d.info.Label(), drive.DescribeCall(verb, name))
-	}
-	return nil
-}
-
 // Info implements drive.Drive.
 func (d *Drive) Info() drive.Info { return d.info }
 
 // Direct reports whether blobs are written with O_DIRECT.
-func (d *Drive) Direct() bool { return d.direct }
-
-// wrapError classifies a file system error and adds the names of the drive and blob. It returns fsapi.NotExist
-// only after it has confirmed that the drive is still mounted.
-func (d *Drive) wrapError(err error, verb, name string) error {
-	kind := kindOf(err)
-	if kind == fsapi.NotExist {
-		if err := d.requireMounted(verb, name); err != nil {
-			return err
-		}
-	}
-	if kind == fsapi.NotExist && name != "" {
-		return fsapi.Errorf(kind, "drive %s: %s: no such blob", d.info.Label(), drive.DescribeCall(verb, name))
-	}
-	return fsapi.Errorf(kind, "drive %s: %s: %w", d.info.Label(), drive.DescribeCall(verb, name), err)
-}
-
-// requireMounted calls checkMounted, and adds the drive and operation to its error.
-func (d *Drive) requireMounted(verb, name string) error {
-	if err := d.checkMounted(); err != nil {
-		return fsapi.Errorf(fsapi.KindOf(err), "drive %s: %s: %w", d.info.Label(), drive.DescribeCall(verb, name), err)
-	}
-	return nil
-}
-
-// checkMounted returns fsapi.NoDevice unless the directory still holds this drive. An unmounted disk leaves an
-// empty mount point, which must not be mistaken for the loss of all blobs. Other read errors keep their kind.
-func (d *Drive) checkMounted() error {
-	id, err := ReadIdentity(d.fs, d.opts.Path)
-	switch {
-	case err == nil && id.ID != d.info.ID:
-		return fsapi.Errorf(fsapi.NoDevice, "%s holds drive %s now: another disk is mounted there", d.opts.Path, id.ID)
-	case errors.Is(err, fsapi.NotExist), errors.Is(err, fsapi.Corrupt):
-		return fsapi.Errorf(fsapi.NoDevice, "%v", err) // %v drops the kind, which callers would take for a lost blob
-	}
-	return err
-}
+func (d *Drive) Direct() bool { return d.direct.Load() }
 
 // readOwner reads the owner record after checking the drive's identity. A replacement disk at the same path has
 // the same owner, so without that check its blobs could be deleted as if they were this drive's.
 func (d *Drive) readOwner() (identity.Owner, error) {
-	if err := d.checkMounted(); err != nil {
+	if err := d.checkIdentity(d.fs); err != nil {
 		return identity.Owner{}, err
 	}
 	return parseOwner(recordsOf(d.fs, d.opts.Path).Owner.LoadFirst(), d.opts.Path)
-}
-
-// kindOf classifies an error from osfs. The default is fsapi.IO.
-func kindOf(err error) fsapi.Kind {
-	switch {
-	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR):
-		return fsapi.NotExist
-	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
-		return fsapi.NoSpace
-	case errors.Is(err, syscall.ETIMEDOUT):
-		return fsapi.TimedOut
-	}
-	return cmp.Or(fsapi.KindOf(err), fsapi.IO)
 }
 
 func (d *Drive) file(name string) string { return path.Join(d.opts.Path, name) }
 
 // Capacity implements drive.Drive.
 func (d *Drive) Capacity(ctx context.Context) (drive.Capacity, error) {
-	if err := d.enter(ctx, "measure", ""); err != nil {
+	if err := d.enter(ctx, reading, "measure", ""); err != nil {
 		return drive.Capacity{}, err
 	}
 	defer d.leave()
@@ -460,12 +352,12 @@ func (d *Drive) limits(ctx context.Context) spaceLimits {
 }
 
 func (d *Drive) capacity(b spaceLimits) (drive.Capacity, error) {
-	if err := d.requireMounted("measure", ""); err != nil {
-		return drive.Capacity{}, err
+	if err := d.checkMounted(); err != nil {
+		return drive.Capacity{}, d.describe(err, "measure", "")
 	}
 	c, err := d.fs.StatFS(d.opts.Path)
 	if err != nil {
-		return drive.Capacity{}, fsapi.Errorf(fsapi.IO, "drive %s: measure: %w", d.info.Label(), err)
+		return drive.Capacity{}, d.wrapError(missingDirAsIO(err), "measure", "")
 	}
 	free := max(c.Avail-b.reserve(c.Total), 0)
 	out := drive.Capacity{Total: c.Total, Used: c.Total - c.Free, Avail: free, Free: free}
@@ -500,13 +392,11 @@ func (d *Drive) Close() error {
 	for _, w := range writers {
 		w.Abort()
 	}
-	if !d.opts.ReadOnly && d.ownership.Verify(context.Background(), 0) == nil && d.checkMounted() == nil {
+	// After an outage the mark stays dirty, so that the next Open has the last writes verified.
+	if s := d.session.Load(); !d.opts.ReadOnly && s != nil && !d.releaseIfStale(s) &&
+		d.ownership.Verify(context.Background(), 0) == nil && d.checkMounted() == nil {
 		d.markClean()
 	}
-	d.handles.closeAll()
-	err := d.unlock()
-	if err != nil {
-		return d.wrapError(err, "close", "")
-	}
+	d.release(d.session.Load())
 	return nil
 }

@@ -23,13 +23,16 @@ type handle struct {
 	refs atomic.Int32 // one per reader, and one while it is cached
 }
 
+// cachedHandles counts the handles in the caches of all drives.
+var cachedHandles atomic.Int64
+
 func newHandles(limit int) handles {
-	return handles{byName: lru.Cache[string, *handle]{Limit: int64(limit), OnRemove: (*handle).release}}
+	return handles{byName: lru.Cache[string, *handle]{Limit: int64(limit), OnRemove: (*handle).evict}}
 }
 
 // acquire returns the cached handle for name, or calls open without holding the lock. The caller must release
-// it.
-func (h *handles) acquire(name string, open func() (osfs.File, error)) (*handle, error) {
+// it. A new handle is cached only if keep, which is called under the lock, agrees.
+func (h *handles) acquire(name string, open func() (osfs.File, error), keep func() bool) (*handle, error) {
 	h.mu.Lock()
 	if x, ok := h.byName.Get(name); ok {
 		x.refs.Add(1)
@@ -46,11 +49,21 @@ func (h *handles) acquire(name string, open func() (osfs.File, error)) (*handle,
 	x.refs.Store(1)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.generation == generation {
+	if h.generation == generation && keep() {
 		x.refs.Add(1)
+		cachedHandles.Add(1)
 		h.byName.Put(name, x, 1)
+		most := int64(osfs.OpenFileLimit() / 4)
+		for n := h.byName.Limit - 1; n >= 0 && cachedHandles.Load() > most; n-- {
+			h.byName.Shrink(n)
+		}
 	}
 	return x, nil
+}
+
+func (x *handle) evict() {
+	cachedHandles.Add(-1)
+	x.release()
 }
 
 // release drops a reference, and closes the file with the last one.

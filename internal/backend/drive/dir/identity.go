@@ -1,11 +1,13 @@
 package dir
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
 	"path"
 
+	"github.com/strakefs/strake/internal/backend/drive/device"
 	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -26,7 +28,15 @@ func recordsOf(fsys osfs.FS, root string) identity.Records {
 // ReadIdentity reads the identity of the drive at root. It returns fsapi.NotExist if there is none, which may
 // mean that the disk is not mounted.
 func ReadIdentity(fsys osfs.FS, root string) (Identity, error) {
-	switch s := recordsOf(fsys, root).Identity.LoadFirst(); {
+	id, err := parseIdentity(recordsOf(fsys, root).Identity.LoadFirst(), root)
+	if fsapi.IsMediaError(err) && device.Shared(root) { // not a dead disk
+		err = fsapi.Errorf(fsapi.NoDevice, "%v", err)
+	}
+	return id, err
+}
+
+func parseIdentity(s ditto.State, root string) (Identity, error) {
+	switch {
 	case s.Err == nil:
 		return identity.Parse(s.Data)
 	case ditto.Missing(s.Err):
@@ -58,13 +68,16 @@ func (d *Drive) CheckRecords(ctx context.Context, repair bool) ([]ditto.Finding,
 	if d.opts.ReadOnly {
 		return nil, nil
 	}
-	if err := d.enter(ctx, "check the records", ""); err != nil {
+	if err := d.enter(ctx, reading, "check the records", ""); err != nil {
 		return nil, err
 	}
 	defer d.leave()
 	d.recordsMu.Lock()
-	defer d.recordsMu.Unlock()
-	found, err := recordsOf(d.fs, d.opts.Path).Check(d.info.ID, d.opts.Owner, repair)
+	found, err := recordsOf(osfs.Uncached(d.fs), d.opts.Path).Check(d.info.ID, d.opts.Owner, repair)
+	d.recordsMu.Unlock()
+	if err != nil || len(found) > 0 {
+		err = cmp.Or(d.probe(), err)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -129,6 +142,23 @@ func Init(fsys osfs.FS, root string, id Identity) error {
 	if id.ID == 0 {
 		return fsapi.Errorf(fsapi.Invalid, "make drive in %s: id zero is not a drive", root)
 	}
+	if err := checkEmpty(fsys, root); err != nil {
+		return err
+	}
+	private := path.Join(root, privateDir)
+	for _, dir := range []string{root, private, path.Join(private, tempDir)} {
+		if err := osfs.MkdirSynced(fsys, dir, 0o700); err != nil {
+			return fsapi.Wrap(kindOf(err), err, "make drive")
+		}
+	}
+	err := recordsOf(fsys, root).Identity.Write(identity.Append(nil, id))
+	if err != nil {
+		return fsapi.Wrap(kindOf(err), err, "make drive")
+	}
+	return nil
+}
+
+func checkEmpty(fsys osfs.FS, root string) error {
 	names, err := fsys.ReadDir(root)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fsapi.Wrap(kindOf(err), err, "make drive")
@@ -151,16 +181,6 @@ func Init(fsys osfs.FS, root string, id Identity) error {
 		default:
 			return fsapi.Errorf(fsapi.NotEmpty, "make drive in %s: it holds %q; give an empty directory", root, name)
 		}
-	}
-	private := path.Join(root, privateDir)
-	for _, dir := range []string{root, private, path.Join(private, tempDir)} {
-		if err := osfs.MkdirSynced(fsys, dir, 0o700); err != nil {
-			return fsapi.Wrap(kindOf(err), err, "make drive")
-		}
-	}
-	err = recordsOf(fsys, root).Identity.Write(identity.Append(nil, id))
-	if err != nil {
-		return fsapi.Wrap(kindOf(err), err, "make drive")
 	}
 	return nil
 }

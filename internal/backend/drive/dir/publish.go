@@ -1,10 +1,12 @@
 package dir
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
 	"path"
+	"syscall"
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -29,7 +31,7 @@ func (d *Drive) publish(ctx context.Context, temp, name string) error {
 	if err = d.ensureDurableDir(dir); err != nil {
 		return d.wrapError(missingDirAsIO(err), "commit", name)
 	}
-	err = d.link(temp, name, c)
+	err = d.moveTemp(temp, name, func(temp string) error { return d.link(temp, name, c) })
 	if errors.Is(err, fs.ErrExist) {
 		// A killed process may have linked the name without syncing the directory. Sync it now, so that
 		// fsapi.Exist implies a durable blob.
@@ -40,6 +42,9 @@ func (d *Drive) publish(ctx context.Context, temp, name string) error {
 	}
 	if err == nil {
 		err = d.fs.SyncDir(d.file(dir))
+	}
+	if err == nil { // the directory that was synced may be that of a later mount
+		_, err = d.fs.Stat(d.file(name))
 	}
 	if err != nil && c.hidden {
 		d.retract(name)
@@ -67,7 +72,7 @@ func (d *Drive) publishOver(ctx context.Context, temp, name string, size int64) 
 }
 
 // retract removes a name that could not be made durable. If that fails too, it hides the name until the next
-// Open.
+// session.
 func (d *Drive) retract(name string) {
 	err := d.fs.Remove(d.file(name))
 	if err == nil || errors.Is(err, fs.ErrNotExist) {
@@ -122,7 +127,7 @@ func (d *Drive) link(temp, name string, c *commit) error {
 	d.mu.Unlock()
 	if d.links.Load() {
 		err := osfs.Link(d.fs, temp, d.file(name))
-		if !osfs.Linkless(err) {
+		if !osfs.Linkless(err) && (d.traits().Type != rclone || !errors.Is(err, syscall.EIO)) { // so old versions say it
 			return err
 		}
 		d.links.Store(false)
@@ -134,17 +139,25 @@ func (d *Drive) link(temp, name string, c *commit) error {
 // together, which makes the sync in ensureDurableDir free. publish reports any error.
 func (d *Drive) prepareDir(ctx context.Context, name string) {
 	if dir := path.Dir(name); dir != "." && !d.isSynced(dir) && d.verifyOwner(ctx, commitOwnerAge, "commit", name) == nil {
-		_ = osfs.MkdirAll(d.fs, d.file(dir), 0o700)
+		_ = d.mkdirAll(dir)
 	}
 }
 
-// ensureDurableDir creates dir and syncs the parent of each of its components. Directories are never removed,
-// so the result is cached.
+// mkdirAll creates a directory of the drive, but not in an empty mount point.
+func (d *Drive) mkdirAll(dir string) error {
+	if err := d.checkMounted(); err != nil {
+		return err
+	}
+	return osfs.MkdirAll(d.fs, d.file(dir), 0o700)
+}
+
+// ensureDurableDir creates dir and syncs the parent of each of its components. The result is cached until a directory
+// turns out to be missing.
 func (d *Drive) ensureDurableDir(dir string) error {
 	if dir == "." || d.isSynced(dir) {
 		return nil
 	}
-	if err := osfs.MkdirAll(d.fs, d.file(dir), 0o700); err != nil {
+	if err := d.mkdirAll(dir); err != nil {
 		return err
 	}
 	for i := 0; i <= len(dir); i++ {
@@ -170,7 +183,7 @@ func (d *Drive) isSynced(dir string) bool {
 
 // Replace implements drive.Drive.
 func (d *Drive) Replace(ctx context.Context, name string, data []byte) error {
-	if err := d.enterWrite(ctx, "replace", name); err != nil {
+	if err := d.enterBlob(ctx, writing, "replace", name); err != nil {
 		return err
 	}
 	defer d.leave()
@@ -192,8 +205,8 @@ func (d *Drive) Replace(ctx context.Context, name string, data []byte) error {
 }
 
 func (d *Drive) replace(ctx context.Context, name string, data []byte) error {
-	temp := d.tempName()
-	err := osfs.WriteSynced(d.fs, temp, data, 0o600)
+	temp := d.tempName(name)
+	err := d.withParent(temp, func() error { return osfs.WriteSynced(d.fs, temp, data, 0o600) })
 	if err == nil {
 		// Check again now that temp exists. If another disk image is mounted here after this, it lacks temp and the
 		// rename fails.
@@ -210,6 +223,7 @@ func (d *Drive) replace(ctx context.Context, name string, data []byte) error {
 
 // renameOver durably renames a synced temporary file of size bytes to name, whether or not that is taken.
 func (d *Drive) renameOver(temp, name string, size int64) error {
+	s := d.session.Load()
 	if err := d.ensureDurableDir(path.Dir(name)); err != nil {
 		return err
 	}
@@ -217,10 +231,14 @@ func (d *Drive) renameOver(temp, name string, size int64) error {
 		size -= old.Size()
 	}
 	d.handles.invalidate(name) // SMB cannot replace an open file
-	if err := osfs.Rename(d.fs, temp, d.file(name)); err != nil {
+	err := d.moveTemp(temp, name, func(temp string) error {
+		defer d.replacing.Lock(name)()
+		return osfs.Rename(d.fs, temp, d.file(name))
+	})
+	if err != nil {
 		return err
 	}
 	d.handles.invalidate(name) // a reader may have cached the old file meanwhile
 	d.addUsage(name, size)
-	return d.fs.SyncDir(path.Dir(d.file(name)))
+	return cmp.Or(d.fs.SyncDir(path.Dir(d.file(name))), d.checkUnbroken(s)) // it may have synced a later mount
 }

@@ -1,6 +1,7 @@
 package dir
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -9,7 +10,6 @@ import (
 	"path"
 	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -19,35 +19,42 @@ import (
 
 // ReadAt implements drive.Drive.
 func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
-	if err := d.enterBlob(ctx, "read", name); err != nil {
+	if err := d.enterBlob(ctx, reading, "read", name); err != nil {
 		return 0, err
 	}
 	defer d.leave()
 	if off < 0 {
 		return 0, fsapi.Errorf(fsapi.Invalid, "drive %s: read %s: offset %d", d.info.Label(), name, off)
 	}
-	n, err := d.readAt(ctx, name, off, p)
-	if errors.Is(err, syscall.ESTALE) { // a restarted or restored file server has invalidated the handle
-		d.handles.invalidate(name)
+	var n int
+	err := d.retry("read", name, func(again bool) (err error) {
+		if again {
+			progress.Add(ctx, 1) // a disk spends many seconds on a bad sector
+		}
 		n, err = d.readAt(ctx, name, off, p)
-	}
-	if err != nil && !errors.Is(err, io.EOF) {
-		return n, d.wrapError(err, "read", name)
-	}
+		return err
+	})
 	return n, err
 }
 
+func isEOF(err error) bool { return errors.Is(err, io.EOF) }
+
 func (d *Drive) readAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
+	fsys, uncached := d.fs, drive.IsUncached(ctx)
+	if uncached {
+		fsys = osfs.Uncached(fsys)
+	}
+	open := func() (osfs.File, error) { return d.openBlob(fsys, name) }
 	// Other processes replace claims, so a cached descriptor could be out of date.
-	if strings.HasPrefix(name, drive.ClaimPrefix) {
-		f, err := d.openBlob(name)
+	if uncached || strings.HasPrefix(name, drive.ClaimPrefix) {
+		f, err := open()
 		if err != nil {
 			return 0, err
 		}
 		defer f.Close()
-		return f.ReadAt(p, off)
+		return readPieces(ctx, f, off, p)
 	}
-	h, err := d.handles.acquire(name, func() (osfs.File, error) { return d.openBlob(name) })
+	h, err := d.handles.acquire(name, open, func() bool { return d.session.Load() != nil })
 	if err != nil {
 		return 0, err
 	}
@@ -55,8 +62,12 @@ func (d *Drive) readAt(ctx context.Context, name string, off int64, p []byte) (i
 	if n := drive.NeededBytes(ctx); n > 0 {
 		osfs.WillNeed(h.file, off, max(n, int64(len(p))))
 	}
+	return readPieces(ctx, h.file, off, p)
+}
+
+func readPieces(ctx context.Context, f osfs.File, off int64, p []byte) (int, error) {
 	for done := 0; ; {
-		n, err := h.file.ReadAt(p[done:min(done+readPieceBytes, len(p))], off+int64(done))
+		n, err := f.ReadAt(p[done:min(done+readPieceBytes, len(p))], off+int64(done))
 		done += n
 		if err != nil || done == len(p) {
 			return done, err
@@ -69,11 +80,11 @@ func (d *Drive) readAt(ctx context.Context, name string, off int64, p []byte) (i
 const readPieceBytes = 512 << 10
 
 // openBlob opens a committed blob.
-func (d *Drive) openBlob(name string) (osfs.File, error) {
+func (d *Drive) openBlob(fsys osfs.FS, name string) (osfs.File, error) {
 	if d.hidden(name) {
 		return nil, fs.ErrNotExist
 	}
-	f, err := d.fs.OpenFile(d.file(name), os.O_RDONLY, 0)
+	f, err := fsys.OpenFile(d.file(name), os.O_RDONLY, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -98,16 +109,19 @@ func (d *Drive) hidden(name string) bool {
 
 // Stat implements drive.Drive.
 func (d *Drive) Stat(ctx context.Context, name string) (drive.Blob, error) {
-	if err := d.enterBlob(ctx, "stat", name); err != nil {
+	if err := d.enterBlob(ctx, reading, "stat", name); err != nil {
 		return drive.Blob{}, err
 	}
 	defer d.leave()
-	info, err := d.statBlob(name)
-	if err == nil && info.IsDir() {
-		err = fs.ErrNotExist
-	}
+	var info fs.FileInfo
+	err := d.retry("stat", name, func(bool) (err error) {
+		if info, err = d.statBlob(name); err == nil && info.IsDir() {
+			return fs.ErrNotExist
+		}
+		return err
+	})
 	if err != nil {
-		return drive.Blob{}, d.wrapError(err, "stat", name)
+		return drive.Blob{}, err
 	}
 	return blobOf(name, info), nil
 }
@@ -126,19 +140,21 @@ func blobOf(name string, info fs.FileInfo) drive.Blob {
 
 // List implements drive.Drive. It keeps only one directory per level of the tree in memory.
 func (d *Drive) List(ctx context.Context, prefix, after string, fn func(drive.Blob) error) error {
-	if err := d.enter(ctx, "list", prefix); err != nil {
+	d.releaseIfStale(d.session.Load())
+	if err := d.enter(ctx, reading, "list", prefix); err != nil {
 		return err
 	}
 	defer d.leave()
-	if err := d.requireMounted("list", prefix); err != nil {
-		return err
+	if err := d.checkMounted(); err != nil {
+		return d.describe(err, "list", prefix)
 	}
 	l := lister{d: d, ctx: ctx, prefix: prefix, after: after, fn: fn}
-	err := l.walk("")
-	if errors.Is(err, io.EOF) {
-		return nil
+	s := d.session.Load()
+	if err := l.walk(""); err != nil && !isEOF(err) {
+		return err
 	}
-	return err
+	// What an outage has hidden meanwhile must not pass for deleted.
+	return d.describe(cmp.Or(d.confirmAbsence(), d.checkUnbroken(s)), "list", prefix)
 }
 
 // lister holds the state of one List call.
@@ -194,6 +210,7 @@ func (l *lister) names(base string) ([]string, error) {
 	for _, entry := range all {
 		name := base + entry
 		if osfs.Litter(entry) || drive.CheckName(name) != nil {
+			l.d.clearIfOldTemp(l.ctx, base, entry)
 			continue
 		}
 		if l.wanted(name) || l.wanted(name+"/") {
@@ -229,7 +246,7 @@ func (l *lister) wanted(name string) bool {
 
 // Delete implements drive.Drive.
 func (d *Drive) Delete(ctx context.Context, name string) error {
-	if err := d.enterWrite(ctx, "delete", name); err != nil {
+	if err := d.enterBlob(ctx, writing, "delete", name); err != nil {
 		return err
 	}
 	defer d.leave()
@@ -266,10 +283,7 @@ func (d *Drive) remove(name string) error {
 
 // DeleteMany implements drive.BatchDeleter: each directory is synced once.
 func (d *Drive) DeleteMany(ctx context.Context, names []string) error {
-	if err := d.writable("delete", "many"); err != nil {
-		return err
-	}
-	if err := d.enter(ctx, "delete", "many"); err != nil {
+	if err := d.enter(ctx, writing, "delete", "many"); err != nil {
 		return err
 	}
 	defer d.leave()
@@ -285,7 +299,7 @@ func (d *Drive) DeleteMany(ctx context.Context, names []string) error {
 			return d.wrapError(err, "delete", name)
 		}
 		err := d.remove(name)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
+		if err != nil && !osfs.Absent(err) {
 			return d.wrapError(err, "delete", name)
 		}
 		if err == nil {
@@ -297,5 +311,5 @@ func (d *Drive) DeleteMany(ctx context.Context, names []string) error {
 			return d.wrapError(err, "delete", "many")
 		}
 	}
-	return nil
+	return d.describe(d.confirmAbsence(), "delete", "many") // or the missing ones may be there still
 }

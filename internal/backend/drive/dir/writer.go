@@ -28,18 +28,19 @@ type writer struct {
 	direct  bool
 	rewrite bool // see drive.Rewrite
 
-	mu     sync.Mutex // contended only by Drive.Close
+	mu     sync.Mutex // contended only by Drive.Close and Drive.release
 	file   osfs.File  // nil after Commit or Abort
 	closed bool       // finish has closed file
 	buf    []byte     // nil until bytes must be copied
 	n      int        // bytes in buf
 	off    int64      // file offset of buf: all earlier bytes are written or in flight
 	// reserved is the number of preallocated bytes, which may exceed the final size.
-	reserved int64
-	budget   *spaceBudget     // nil if the size was known and preallocated
-	counted  int64            // this writer's contribution to Drive.used
-	pending  chan flushResult // receives the result of the background write; nil if none is running
-	err      error            // first failure
+	reserved    int64
+	budget      *spaceBudget     // nil if the size was known and preallocated
+	counted     int64            // this writer's contribution to Drive.used
+	pending     chan flushResult // receives the result of the background write; nil if none is running
+	err         error            // first failure
+	interrupted bool             // its session has ended
 }
 
 // flushResult is the outcome of a background write, with the buffer to recycle.
@@ -50,7 +51,7 @@ type flushResult struct {
 
 // Create implements drive.Drive.
 func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writer, error) {
-	if err := d.enterWrite(ctx, "create", name); err != nil {
+	if err := d.enterBlob(ctx, writing, "create", name); err != nil {
 		return nil, err
 	}
 	defer d.leave()
@@ -61,8 +62,12 @@ func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writ
 	if err := d.markDirty(); err != nil {
 		return nil, d.wrapError(missingDirAsIO(err), "create", name)
 	}
-	w := &writer{d: d, name: name, temp: d.tempName(), direct: d.direct && (size == 0 || size >= directMin), rewrite: drive.IsRewrite(ctx, name)}
-	if err := w.open(size); err != nil {
+	s := d.session.Load()
+	w := &writer{
+		d: d, name: name, temp: d.tempName(name),
+		direct: d.Direct() && (size == 0 || size >= directMin), rewrite: drive.IsRewrite(ctx, name),
+	}
+	if err := d.withParent(w.temp, func() error { return w.open(size) }); err != nil {
 		return nil, d.wrapError(missingDirAsIO(err), "create", name)
 	}
 	w.setUsage(size)
@@ -73,14 +78,20 @@ func (d *Drive) Create(ctx context.Context, name string, size int64) (drive.Writ
 		d.grant(w.budget, avail, 0)
 	}
 	d.mu.Unlock()
+	if s == nil || s != d.session.Load() { // release has not seen it
+		w.Abort()
+		return nil, d.describe(errInterrupted, "create", name)
+	}
 	return w, nil
 }
+
+var errNoDirectory = errors.New("the drive's own directory is missing")
 
 // missingDirAsIO turns a not-exist error on the write path into fsapi.IO. It means that one of the drive's own
 // directories is missing, and callers must not take it for a missing blob.
 func missingDirAsIO(err error) error {
 	if kindOf(err) == fsapi.NotExist {
-		return fsapi.Wrap(fsapi.IO, err, "the drive's own directory is missing")
+		return fsapi.Errorf(fsapi.IO, "%w: %v", errNoDirectory, err)
 	}
 	return err
 }
@@ -207,6 +218,9 @@ func (w *writer) writeBuffered(p []byte) error {
 }
 
 func (w *writer) errFinished(verb string) error {
+	if w.interrupted {
+		return w.d.describe(errInterrupted, verb, w.name)
+	}
 	return fsapi.Errorf(fsapi.Closed, "drive %s: %s %s: the writer is done", w.d.info.Label(), verb, w.name)
 }
 
@@ -267,7 +281,7 @@ func (w *writer) Commit(ctx context.Context) error {
 	if w.file == nil {
 		return w.errFinished("commit")
 	}
-	if err := w.d.enter(ctx, "commit", w.name); err != nil {
+	if err := w.d.enter(ctx, writing, "commit", w.name); err != nil {
 		w.cleanUp()
 		return err
 	}
@@ -327,6 +341,16 @@ func (w *writer) Abort() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.file != nil {
+		w.cleanUp()
+	}
+}
+
+// interrupt is Abort at the end of the writer's session.
+func (w *writer) interrupt() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.file != nil {
+		w.interrupted = true
 		w.cleanUp()
 	}
 }

@@ -124,8 +124,10 @@ func (pc *peerConn) Call(ctx context.Context, c *rpc.Call) (reply rpc.Reply, err
 		if err := pc.authorize(); err != nil {
 			return reply, err
 		}
-		ctx = withClass(ctx, q.IOClass)
+	} else {
+		q.IOClass &= classUncached // the grant decides the rest
 	}
+	ctx = withClass(ctx, q.IOClass)
 	if trusted && c.Op == opDirectRead {
 		d, err := pc.server.ReadOnlyDrive(q.Drive)
 		if err != nil {

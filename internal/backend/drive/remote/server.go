@@ -152,7 +152,7 @@ func (s *Server) attach(d *servedDrive, o Offer, q *request) (*response, error) 
 	}
 	open, err := dir.Open(dir.Options{
 		FS: s.o.FS, Path: o.Path, Expect: q.Drive, Owner: &owner, TakeOver: a.TakeOver, Clock: s.o.Clock,
-		Name: a.Name, Tier: a.Tier, Reserve: a.Reserve, Quota: a.Quota, Buffer: s.o.Buffer,
+		Name: a.Name, Tier: a.Tier, Reserve: a.Reserve, Quota: a.Quota, Buffer: s.o.Buffer, OnReopen: d.expireHandle,
 		Claiming: func(_ context.Context, found identity.Owner) error {
 			text := ""
 			if found != (identity.Owner{}) {
@@ -212,6 +212,15 @@ func (d *servedDrive) closeLocked() error {
 		return nil
 	}
 	return open.Close()
+}
+
+// expireHandle makes the leader attach the drive again, which is how it learns of the outage and of the writes to verify.
+func (d *servedDrive) expireHandle(of *dir.Drive) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.open == of {
+		d.handle = newCapability()
+	}
 }
 
 // resolveHandle returns the open drive, or fsapi.BadHandle if it has been closed or reopened.

@@ -125,12 +125,13 @@ type Term struct {
 	Leader string      `json:"home"` // distinguishes leaders with the same number
 }
 
-// Bits of request.IOClass: a call's priority and its access to reserved space (see drive.Background, drive.Reclaiming
-// and drive.Essential).
+// Bits of request.IOClass: a call's priority, its access to reserved space, and whether caches may answer it (see
+// drive.Background, drive.Reclaiming, drive.Essential and drive.Uncached). Releases up to 0.26.0 ignore the last.
 const (
 	classBackground = 1 << iota
 	classReclaiming
 	classEssential
+	classUncached
 )
 
 func classOf(ctx context.Context) (c uint8) {
@@ -142,6 +143,9 @@ func classOf(ctx context.Context) (c uint8) {
 	}
 	if drive.IsEssential(ctx) {
 		c |= classEssential
+	}
+	if drive.IsUncached(ctx) {
+		c |= classUncached
 	}
 	return c
 }
@@ -155,6 +159,9 @@ func withClass(ctx context.Context, c uint8) context.Context {
 	}
 	if c&classEssential != 0 {
 		ctx = drive.Essential(ctx)
+	}
+	if c&classUncached != 0 {
+		ctx = drive.Uncached(ctx)
 	}
 	return ctx
 }

@@ -280,7 +280,7 @@ func runOrAbandon[T any](ctx context.Context, c driveCall, fn func(context.Conte
 	if c.op == Read || c.mayFailOver() {
 		interval = min(interval, pollInterval)
 	}
-	lane, start := c.lane, c.start // so that c stays on the stack
+	lane, start, op := c.lane, c.start, c.op // so that c stays on the stack
 	go func() {
 		v, err := fn(inner)
 		if f.tryComplete() {
@@ -288,6 +288,9 @@ func runOrAbandon[T any](ctx context.Context, c driveCall, fn func(context.Conte
 			return
 		}
 		if isResponse(err) { // the drive no longer hangs
+			if op == Stat { // probes reach the device, and a busy one is not unreachable
+				f.d.breaker.report(time.Now(), false, verdictOf(err, false), err)
+			}
 			if f.d.breaker.endCoolDown(); lane != nil {
 				lane.advance(start, time.Now())
 			}

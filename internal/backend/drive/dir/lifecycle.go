@@ -1,0 +1,184 @@
+package dir
+
+import (
+	"context"
+	"errors"
+	"io"
+	"maps"
+	"path"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/drive/device"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
+)
+
+// This file lets go of a disk that has failed, and opens it again: see "Life cycle" in the package comment.
+
+// watchInterval is how soon an idle drive lets go of a disk that was unplugged.
+const watchInterval = 5 * time.Second
+
+// errInterrupted fails a call or a writer whose session has ended. The drive may be back, so its kind is not fsapi.NoDevice.
+var errInterrupted = fsapi.Errorf(fsapi.IO, "an outage of the drive has interrupted it")
+
+// session is the time from one opening of the directory to its release.
+type session struct {
+	lock     io.Closer   // nil if the drive is read-only, or its file system has no locks
+	watchdog *time.Timer // nil without a lock; guarded by Drive.sessionMu
+}
+
+// beginSession locks the directory, calls admit, and prepares it for writing. REQUIRES d.sessionMu.
+func (d *Drive) beginSession(admit func() error) error {
+	lock, err := d.fs.Lock(d.private(lockFile))
+	switch {
+	case errors.Is(err, syscall.EWOULDBLOCK):
+		return fsapi.Errorf(fsapi.Busy, "drive %s in %s is in use by another process", d.info.ID, d.opts.Path)
+	case osfs.Lockless(err):
+		lock = nil
+	case err != nil:
+		return d.describe(missingDirAsIO(err), "lock", "")
+	}
+	s := &session{lock: lock}
+	if err = admit(); err == nil { // first: the temporary files may belong to another server
+		err = d.clearTemps()
+	}
+	if err != nil {
+		s.end()
+		return err
+	}
+	d.knownTraits.Store(nil) // it may be mounted differently now
+	d.direct.Store(d.opts.Write == WriteDirect && d.probeDirect())
+	d.hasProbeFile.Store(d.traits().InlineData && (d.readProbeFile(0) == nil || d.writeProbeFile() == nil)) // a full disk must open
+	_ = d.traits().Union.Check()                                                                            // it learns the branches
+	if lock != nil {
+		s.watchdog = time.AfterFunc(watchInterval, func() { d.watch(s) })
+	}
+	d.session.Store(s)
+	return nil
+}
+
+func (s *session) end() {
+	if s == nil || s.lock == nil {
+		return
+	}
+	if s.watchdog != nil {
+		s.watchdog.Stop()
+	}
+	_ = s.lock.Close() // nothing was written; it fails on a dead disk, and on rclone
+}
+
+// watch covers the drives that nobody probes: those that sleep, hold only backups, or have no leader.
+func (d *Drive) watch(s *session) {
+	if d.releaseIfStale(s) {
+		return
+	}
+	d.sessionMu.Lock()
+	defer d.sessionMu.Unlock()
+	if d.session.Load() == s {
+		s.watchdog.Reset(watchInterval)
+	}
+}
+
+// releaseIfStale ends s, which may be nil, if its mount has gone or was replaced. It reports whether s was stale.
+func (d *Drive) releaseIfStale(s *session) bool {
+	stale := s != nil && osfs.LockIsStale(s.lock)
+	if stale {
+		d.release(s)
+	}
+	return stale
+}
+
+// release ends s, unless it is nil or over. It closes every descriptor that no call is using, and fails the writers.
+func (d *Drive) release(s *session) {
+	d.sessionMu.Lock()
+	defer d.sessionMu.Unlock()
+	if s == nil || !d.session.CompareAndSwap(s, nil) {
+		return
+	}
+	d.mu.Lock()
+	writers := slices.Collect(maps.Keys(d.writers))
+	d.mu.Unlock()
+	for _, w := range writers {
+		go w.interrupt() // the caller may be that writer
+	}
+	d.handles.closeAll()
+	s.end()
+}
+
+// resume begins a new session if there is none. It fails if the drive is not there, or if write is set and the drive cannot be
+// written. A disk that has turned read-only thus serves reads, while nothing keeps it from being unmounted.
+func (d *Drive) resume(ctx context.Context, write bool) error {
+	if s := d.session.Load(); s != nil && (!write || !d.releaseIfStale(s)) {
+		return nil
+	}
+	if err := d.probe(); err != nil {
+		return err
+	}
+	reopened, err := d.reopen(ctx)
+	if reopened && d.opts.OnReopen != nil {
+		d.opts.OnReopen(d)
+	}
+	if write {
+		return err
+	}
+	return d.ownership.TakeoverError()
+}
+
+func (d *Drive) reopen(ctx context.Context) (reopened bool, err error) {
+	d.sessionMu.Lock()
+	defer d.sessionMu.Unlock()
+	if d.session.Load() != nil {
+		return false, nil
+	}
+	if d.opts.ReadOnly {
+		d.session.Store(&session{})
+		return false, nil
+	}
+	err = d.beginSession(func() error {
+		if err := d.ownership.Verify(ctx, 0); err != nil {
+			return err
+		}
+		if err := d.reloadMark(); err != nil {
+			return err
+		}
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		clear(d.synced)
+		clear(d.unsynced)
+		d.used.Forget()
+		return nil
+	})
+	return err == nil, err
+}
+
+// checkUnbroken returns errInterrupted if s has ended, or its mount has. s may be nil.
+func (d *Drive) checkUnbroken(s *session) error {
+	if s != nil && (d.releaseIfStale(s) || s != d.session.Load()) {
+		return errInterrupted
+	}
+	return nil
+}
+
+// traits reads the mount table once for each session, and for a read-only drive only when that is needed.
+func (d *Drive) traits() *device.Traits {
+	t := d.knownTraits.Load()
+	if t == nil {
+		t = new(device.TraitsOf(d.opts.Path))
+		d.knownTraits.Store(t)
+	}
+	return t
+}
+
+func (d *Drive) private(name string) string { return path.Join(d.opts.Path, privateDir, name) }
+
+// Locked reports whether a process has the drive open for writing, by briefly taking its lock. It returns false
+// on a file system without locks.
+func Locked(fsys osfs.FS, root string) bool {
+	lock, err := fsys.Lock(path.Join(root, privateDir, lockFile))
+	if err == nil {
+		_ = lock.Close() // nothing was written
+	}
+	return errors.Is(err, syscall.EWOULDBLOCK)
+}
