@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/keymutex"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
@@ -30,6 +31,7 @@ type driveDirs struct {
 	driveServer *remote.Server
 	list        []config.Drive
 	found       func(path string) // called after each probe that finds a drive; may be nil
+	identifying keymutex.Mutex    // by path
 
 	mu     sync.Mutex
 	offers []remote.Offer           // one for each of list; guarded by mu
@@ -181,6 +183,8 @@ func (p *driveDirs) keepSleeping(i int) bool {
 }
 
 func (p *driveDirs) identify(o *remote.Offer) (fsapi.DriveID, error) {
+	// The proof of a slow new disk can outlast probeAll, and a second one would remove its files.
+	defer p.identifying.Lock(o.Path)()
 	p.mu.Lock()
 	first := p.known[o.Name]
 	p.mu.Unlock()
@@ -192,11 +196,7 @@ func (p *driveDirs) identify(o *remote.Offer) (fsapi.DriveID, error) {
 		if err := drives.CheckNewPath(p.n, o.Path); err != nil {
 			return 0, err
 		}
-		made := drives.CreationNote(p.n, o.Path)
-		id = dir.Identity{ID: drives.NewID(), Created: p.n.Clock.Now(), Role: identity.Drive}
-		if err = dir.Init(p.n.FS, o.Path, id); err == nil {
-			drives.LogCreated(p.n, o.Name, made)
-		}
+		id, _, err = drives.InitDir(context.Background(), p.n, o.Name, o.Path)
 	}
 	if err == nil {
 		err = id.CheckRole(identity.Drive, o.Path)

@@ -35,6 +35,7 @@ type Copies struct {
 // Redundancy reports how much data has fewer copies than it should, from the tally's counters.
 func (h *Copies) Redundancy(ctx context.Context) (api.Redundancy, error) {
 	paths := Backlog(ctx, h.upkeep).Paths // read before the tally, so that paths which turn into pending segments are not missed by both
+	outage := drives.HasOutage(h.drives)
 	s, err := h.tally.Summary(ctx)
 	if err != nil {
 		return api.Redundancy{Failures: []api.Failure{}}, err
@@ -43,7 +44,8 @@ func (h *Copies) Redundancy(ctx context.Context) (api.Redundancy, error) {
 	if out.PendingPaths = paths; paths > 0 && out.State == api.RedundancyFull {
 		out.State = api.RedundancyWriting
 	}
-	out.Outage = drives.HasOutage(h.drives)
+	// The counters may be from before a drive has returned.
+	out.Outage = outage || drives.HasOutage(h.drives) || s.Stale && s.LostToMissingDrives.Segments > 0
 	self, _ := h.nodes.Table.Leader()
 	out.LocalOnly = api.Amount(s.Units[redundancy.Machine][cmp.Or(self.Name, drives.ThisMachine)].Unreadable)
 	return out, nil

@@ -68,6 +68,8 @@ func redundancyProblems(r *api.Redundancy, unreachable, leaving []string, dead, 
 				list = "'strake fsck --online'"
 			}
 			todo = fmt.Sprintf("Bring back %s. %s names the files.", theDrives(all), list)
+		} else if r.Outage {
+			todo = "A drive is unreachable, or has only just returned. If this stays, 'strake fsck --online' names the files."
 		}
 		add(kindLost, problem.Critical, fmt.Sprintf("%s cannot be read: no copy is there now.", units.FormatSize(r.Lost.Bytes)), todo)
 	}

@@ -67,10 +67,10 @@ func refuseForeign(n *datadir.Node, where string, openReadOnly func(context.Cont
 	}
 }
 
-func openBackupDir(_ context.Context, n *datadir.Node, where string, owner *identity.Owner) (drive.Drive, error) {
+func openBackupDir(ctx context.Context, n *datadir.Node, where string, owner *identity.Owner) (drive.Drive, error) {
 	fs := n.FS
 	if _, err := dir.ReadIdentity(fs, where); owner != nil && errors.Is(err, fsapi.NotExist) {
-		if err := dir.Init(fs, where, identity.Identity{ID: drives.NewID(), Created: owner.Since, Role: identity.Backup}); err != nil {
+		if err := dir.InitProven(ctx, fs, where, identity.Identity{ID: drives.NewID(), Created: owner.Since, Role: identity.Backup}); err != nil {
 			return nil, err
 		}
 	}

@@ -222,15 +222,11 @@ func (m *Manager) apply(ctx context.Context, old, rec meta.DriveRecord) error {
 		m.Retry(ctx, rec.ID)
 		return putErr
 	}
-	err := m.drop(rec.ID)
-	notOpen := errors.Is(err, fsapi.NotExist)
-	if err != nil && !notOpen {
-		return err
-	}
+	notOpen := !closeForReopening(m, rec)
 	if rec.Where != old.Where {
 		m.Table.renewIncarnation(rec.ID) // any data left at the old location now counts as a stale copy
 	}
-	err = m.startWithin(ctx, rec, OpenTimeout)
+	err := m.startWithin(ctx, rec, OpenTimeout)
 	if err != nil && (rec.Where != old.Where || rec.Keys != old.Keys && !notOpen) {
 		if back := m.o.Meta.PutDrive(ctx, old); back != nil {
 			return errors.Join(err, back)

@@ -155,9 +155,9 @@ func CheckNewPath(n *datadir.Node, path string) error {
 	return nil
 }
 
-// CreationNote returns a note for the user that names the disk on which a new drive's directory is created.
+// creationNote returns a note for the user that names the disk on which a new drive's directory is created.
 // Call it before creating the directory. It returns "" if path exists or is inside the data directory.
-func CreationNote(n *datadir.Node, path string) string {
+func creationNote(n *datadir.Node, path string) string {
 	if _, err := n.FS.Stat(path); !errors.Is(err, fs.ErrNotExist) || inside(path, n.Dir.Path) {
 		return ""
 	}
@@ -167,11 +167,19 @@ func CreationNote(n *datadir.Node, path string) string {
 	return path + " was not there, and was made"
 }
 
-// LogCreated logs the CreationNote of a new drive, unless it is empty.
-func LogCreated(n *datadir.Node, drive, made string) {
-	if made != "" {
-		n.Log.Warn("a drive got a new directory: see that it is on the disk that you want", "drive", drive, "made", made)
+// InitDir makes a missing or empty directory a drive, after proving that its file system can hold one. The data directory needs
+// no proof, since the metadata asks more of it. note is for the user, and is logged; it is "" if the directory existed.
+func InitDir(ctx context.Context, n *datadir.Node, name, path string) (id dir.Identity, note string, err error) {
+	id, note = dir.Identity{ID: NewID(), Created: n.Clock.Now(), Role: identity.Drive}, creationNote(n, path)
+	if path == n.Dir.MainDrive() {
+		err = dir.Init(n.FS, path, id)
+	} else {
+		err = dir.InitProven(ctx, n.FS, path, id)
 	}
+	if err == nil && note != "" {
+		n.Log.Warn("a drive got a new directory: see that it is on the disk that you want", "drive", name, "made", note)
+	}
+	return id, note, err
 }
 
 func inside(path, dir string) bool {

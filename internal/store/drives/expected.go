@@ -2,6 +2,7 @@ package drives
 
 import (
 	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/drive/watch"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 )
@@ -12,11 +13,21 @@ func expectedOn(t *Table, tier string) (list []drive.Info) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id, rec := range t.recs {
-		if rec.Tier == tier && t.Wanted(rec).Writable() && mayReturnLocked(t, id) {
+		if rec.Tier == tier && t.Wanted(rec).Writable() && (mayReturnLocked(t, id) || justUnplugged(t.watched[id])) {
 			list = append(list, drive.Info{ID: id, Name: rec.Name})
 		}
 	}
 	return list
+}
+
+// justUnplugged reports whether a disk has failed as a whole, but not yet for long enough to be offline. A USB bridge that resets
+// must not fail an fsync. w may be nil.
+func justUnplugged(w *watch.Drive) bool {
+	if w == nil {
+		return false
+	}
+	s := w.Status()
+	return s.State == watch.Suspect && fsapi.KindOf(s.LastErr) == fsapi.NoDevice && fsapi.CodeOf(s.LastErr) == fsapi.CodeMediaError
 }
 
 // MayReturn returns the function for blob.Options.MayReturn, which reports whether an unreachable drive can

@@ -1,6 +1,7 @@
 package drives
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -240,6 +241,17 @@ func (m *Manager) Retry(ctx context.Context, id fsapi.DriveID) {
 	}
 }
 
+// noteUnclean has the last writes to a drive verified, if it has come back from a crash or an outage that may have lost them.
+func (m *Manager) noteUnclean(id fsapi.DriveID, d drive.CrashTracker) {
+	if _, risk := d.UncleanSince(); !risk {
+		return
+	}
+	m.Table.mu.Lock()
+	m.Table.unclean[id] = d
+	m.Table.mu.Unlock()
+	m.wake(id)
+}
+
 // verifyUnclean starts a verify job for each drive that was not detached cleanly. The job is
 // durable before the drive is marked as settled.
 func (m *Manager) verifyUnclean(ctx context.Context) {
@@ -247,12 +259,21 @@ func (m *Manager) verifyUnclean(ctx context.Context) {
 	unclean := maps.Clone(m.Table.unclean)
 	m.Table.mu.Unlock()
 	for id, d := range unclean {
+		if !m.Table.Get(id).Readable {
+			continue // the job would only fail
+		}
+		m.Table.mu.Lock()
+		delete(m.Table.unclean, id) // first, so that a further outage is not forgotten
+		m.Table.mu.Unlock()
 		since, _ := d.UncleanSince()
-		_, err := m.upkeep.Runner.Start(ctx, upkeep.JobVerify, []string{id.String(), since.UTC().Format(time.RFC3339)}, false)
+		_, err := m.upkeep.Runner.Start(ctx, upkeep.JobVerify, []string{id.String(), since.UTC().Format(time.RFC3339)}, true)
 		if err == nil {
 			err = m.o.Meta.Sync(ctx)
 		}
 		if err != nil {
+			m.Table.mu.Lock()
+			m.Table.unclean[id] = cmp.Or(m.Table.unclean[id], d)
+			m.Table.mu.Unlock()
 			if ctx.Err() == nil {
 				m.n.Log.Error("cannot start to verify the last writes to a drive; retrying", "drive", m.Table.Label(id), "err", err)
 			}
@@ -260,11 +281,6 @@ func (m *Manager) verifyUnclean(ctx context.Context) {
 		}
 		m.n.Log.Info("a drive was not detached cleanly: verifying the last writes to it", "drive", m.Table.Label(id), "since", since)
 		d.AcknowledgeUnclean()
-		m.Table.mu.Lock()
-		if m.Table.unclean[id] == d {
-			delete(m.Table.unclean, id)
-		}
-		m.Table.mu.Unlock()
 	}
 }
 
@@ -335,10 +351,13 @@ func (t *Table) describeTrouble(rec meta.DriveRecord, st drive.State) api.DriveT
 // State is the effective state of a drive: the observed one if it is unreachable, else the wanted
 // one. A retired drive stays retired.
 func (t *Table) State(rec meta.DriveRecord) drive.State {
-	want := t.Wanted(rec)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	w := t.watched[rec.ID]
+	return stateLocked(t, rec)
+}
+
+func stateLocked(t *Table, rec meta.DriveRecord) drive.State {
+	want, w := t.Wanted(rec), t.watched[rec.ID]
 	switch {
 	case want == drive.Retired:
 		return want
@@ -359,13 +378,16 @@ func (m *Manager) publishStates(last map[fsapi.DriveID]drive.State) {
 	recs := m.Table.records()
 	start := len(last) == 0
 	for _, rec := range recs {
-		now := m.Table.State(rec)
+		m.Table.mu.Lock() // or this could overwrite the state of a drive that is just being opened
+		now := stateLocked(m.Table, rec)
 		was, known := last[rec.ID]
 		last[rec.ID] = now
 		if known && was == now || start && now == drive.Online {
+			m.Table.mu.Unlock()
 			continue
 		}
 		err := m.Table.Set.SetState(rec.ID, now)
+		m.Table.mu.Unlock()
 		if was != now && (err == nil || now == drive.Offline || now == drive.Retired) {
 			m.logState(rec, was, now)
 		}

@@ -192,6 +192,21 @@ func (m *Manager) addConfigured(ctx context.Context, none bool) error {
 // too: it hangs, or its disk is gone.
 func (m *Manager) drop(id fsapi.DriveID) error {
 	m.Table.forget(id)
+	return closeDrive(m, id)
+}
+
+// closeForReopening is drop for a caller that opens rec next. The drive stays listed meanwhile, or its data would count as lost.
+// It reports whether the drive was open.
+func closeForReopening(m *Manager, rec meta.DriveRecord) bool {
+	m.Table.mu.Lock()
+	forgetLocked(m.Table, rec.ID)
+	beginOpenLocked(m.Table, rec)
+	m.Table.mu.Unlock()
+	return closeDrive(m, rec.ID) == nil
+}
+
+// closeDrive returns fsapi.NotExist if the drive is not open, and no other error.
+func closeDrive(m *Manager, id fsapi.DriveID) error {
 	d, err := m.Table.Set.Remove(id)
 	if err != nil {
 		return err

@@ -116,13 +116,8 @@ func (m *Manager) openOnNode(
 			ID: rec.ID, Name: rec.Name, Kind: KindNode, Where: rec.Where, Tier: rec.Tier, Domain: rec.Domain, Disk: m.placeOf(&rec).Disk,
 			Node: position, Spindown: rec.Spindown,
 		},
-		OnUncleanRestart: func(d *remote.Drive) {
-			m.Table.mu.Lock()
-			m.Table.unclean[rec.ID] = d
-			m.Table.mu.Unlock()
-			m.wake(rec.ID)
-		},
-		OnReopen: func() { m.Table.Guard.tracker.Returned(rec.ID) },
+		OnUncleanRestart: func(d *remote.Drive) { m.noteUnclean(rec.ID, d) },
+		OnReopen:         func() { m.Table.Guard.tracker.Returned(rec.ID) },
 	}
 	if m.Table.Guard.hold != nil || m.Table.Guard.Preserved(rec.ID) {
 		return remote.Inspect(o.Node, o.Info), nil
@@ -180,9 +175,7 @@ func (m *Manager) Reopen(ctx context.Context, id fsapi.DriveID) error {
 	if !ok {
 		return nil
 	}
-	if err := m.drop(rec.ID); err != nil && !errors.Is(err, fsapi.NotExist) {
-		return err
-	}
+	closeForReopening(m, rec)
 	defer m.Changed()
 	return m.startWithin(ctx, rec, OpenTimeout)
 }

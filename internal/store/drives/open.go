@@ -90,7 +90,7 @@ func (m *Manager) plan(ctx context.Context, req api.DriveAdd) (meta.DriveRecord,
 	if err := setKeys(ctx, m.n, &rec, req.Keys); err != nil {
 		return rec, err
 	}
-	if err := m.identifyWithin(ctx, &rec); err != nil {
+	if err := m.identify(ctx, &rec); err != nil {
 		return rec, err
 	}
 	m.Table.mu.Lock()
@@ -135,49 +135,40 @@ func (m *Manager) check(rec *meta.DriveRecord) error {
 	return nil
 }
 
-// identifyWithin is identify with a timeout, except for buckets: a mount may hang.
-func (m *Manager) identifyWithin(ctx context.Context, rec *meta.DriveRecord) error {
+// proofTimeout bounds the making of a directory drive, which takes some dozen round trips.
+const proofTimeout = 2 * time.Minute
+
+// identify reads a place's identity, giving it one if it has none. Except for buckets it has a timeout: a mount may hang.
+func (m *Manager) identify(ctx context.Context, rec *meta.DriveRecord) (err error) {
 	if rec.Kind == KindBucket {
-		return m.identify(ctx, rec)
+		return m.identifyBucket(ctx, rec)
 	}
-	place := *rec
-	done := make(chan error, 1)
-	go func() { done <- m.identify(ctx, &place) }()
-	select {
-	case err := <-done:
-		rec.ID = place.ID
-		return err
-	case <-ctx.Done():
-		return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "ask "+rec.Where+" which drive it is")
-	case <-m.n.Clock.After(OpenTimeout):
+	place, drop := *rec, func(fsapi.DriveID) {}
+	rec.ID, err = within(ctx, m.n.Clock, OpenTimeout, func() (fsapi.DriveID, error) {
+		if place.Kind == KindNode {
+			err := m.identifyOnNode(ctx, &place)
+			return place.ID, err
+		}
+		id, err := dir.ReadIdentity(m.n.FS, place.Where)
+		if errors.Is(err, fsapi.NotExist) {
+			err = m.checkNewPath(ctx, place.Where)
+		}
+		return id.ID, err
+	}, drop)
+	if err == nil && rec.ID == 0 {
+		rec.ID, err = within(ctx, m.n.Clock, proofTimeout, func() (fsapi.DriveID, error) {
+			id, note, err := InitDir(ctx, m.n, place.Name, place.Where)
+			if err == nil {
+				m.Table.mu.Lock()
+				defer m.Table.mu.Unlock()
+				m.Table.creationNotes[id.ID] = note
+			}
+			return id.ID, err
+		}, drop)
+	}
+	if fsapi.KindOf(err) == fsapi.TimedOut {
 		return errNoResponse(rec)
 	}
-}
-
-// identify reads a place's identity, giving it one if it has none.
-func (m *Manager) identify(ctx context.Context, rec *meta.DriveRecord) error {
-	switch rec.Kind {
-	case KindBucket:
-		return m.identifyBucket(ctx, rec)
-	case KindNode:
-		return m.identifyOnNode(ctx, rec)
-	}
-	id, err := dir.ReadIdentity(m.n.FS, rec.Where)
-	if errors.Is(err, fsapi.NotExist) {
-		if err := m.checkNewPath(ctx, rec.Where); err != nil {
-			return err
-		}
-		made := CreationNote(m.n, rec.Where)
-		id = dir.Identity{ID: NewID(), Created: m.n.Clock.Now()}
-		err = dir.Init(m.n.FS, rec.Where, id)
-		if err == nil {
-			LogCreated(m.n, rec.Name, made)
-			m.Table.mu.Lock()
-			m.Table.creationNotes[id.ID] = made
-			m.Table.mu.Unlock()
-		}
-	}
-	rec.ID = id.ID
 	return err
 }
 
@@ -489,6 +480,10 @@ func openPlaceOnce(ctx context.Context, m *Manager, rec meta.DriveRecord, takeOv
 			FS: m.n.FS, Path: rec.Where, Expect: rec.ID, Owner: owner, TakeOver: takeOver, Claiming: claiming, ReadOnly: readOnly,
 			Name: rec.Name, Tier: rec.Tier, Domain: rec.Domain, Disk: m.placeOf(&rec).Disk, Reserve: rec.Reserve, Quota: rec.Quota,
 			Spindown: rec.Spindown, Clock: m.n.Clock,
+			OnReopen: func(d *dir.Drive) {
+				m.Table.Guard.tracker.Returned(rec.ID)
+				m.noteUnclean(rec.ID, d)
+			},
 			Buffer: int(m.n.Config.NodeBuffer(dir.DefaultBuffer, dir.LeastBuffer)),
 		})
 		if err != nil {

@@ -82,7 +82,7 @@ func (m *Manager) Replace(ctx context.Context, id fsapi.DriveID, req api.DriveRe
 	if err := setKeys(ctx, m.n, &rec, req.Keys); err != nil {
 		return 0, err
 	}
-	if err := m.identifyWithin(ctx, &rec); err != nil {
+	if err := m.identify(ctx, &rec); err != nil {
 		return 0, err
 	}
 	if m.Table.Recorded(rec.ID) && rec.Kind == KindNode {

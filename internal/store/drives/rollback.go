@@ -148,7 +148,7 @@ func (g *Guard) prepare(ctx context.Context, rec meta.DriveRecord, w *watch.Driv
 		s.IdlePoll, s.Shared = BucketIdlePoll, true
 	case rec.Kind == KindDir && device.Shared(rec.Where), rec.Kind == KindNode && g.sharedOnNode(rec):
 		s.Shared = true
-	case rec.Kind == KindDir:
+	case rec.Kind == KindDir && !device.TraitsOf(rec.Where).UnstableInodes:
 		// Swapping in another disk image replaces both files, while a repair or a fault replaces only one.
 		record, lock := watchReplaced(filepath.Join(dir.Private(rec.Where), "drive")), watchReplaced(filepath.Join(dir.Private(rec.Where), "lock"))
 		s.Swapped = func() bool { return record() && lock() }

@@ -128,6 +128,10 @@ func (t *Table) Record(id fsapi.DriveID) (meta.DriveRecord, bool) {
 func (t *Table) forget(id fsapi.DriveID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	forgetLocked(t, id)
+}
+
+func forgetLocked(t *Table, id fsapi.DriveID) {
 	delete(t.recs, id)
 	delete(t.errs, id)
 	delete(t.refused, id)

@@ -3,7 +3,6 @@ package readonly
 import (
 	"context"
 	"slices"
-	"sync"
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/drive"
@@ -22,26 +21,11 @@ func Drive(d drive.Drive, read func(bytes int)) drive.Drive {
 type readOnlyDrive struct {
 	drive.Drive
 	read func(bytes int)
-
-	mu    sync.Mutex
-	found string // the last blob that Stat has found; guarded by mu
 }
 
-// ReadAt implements drive.Drive. It also checks that the blob exists, because a directory drive caches open files
-// and would still read a deleted one.
+// ReadAt implements drive.Drive.
 func (d *readOnlyDrive) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
 	ctx = drive.Background(drive.Uncached(ctx))
-	d.mu.Lock()
-	found := d.found == name
-	d.mu.Unlock()
-	if !found && d.Info().Kind != "bucket" {
-		if _, err := d.Stat(ctx, name); err != nil {
-			return 0, err
-		}
-		d.mu.Lock()
-		d.found = name
-		d.mu.Unlock()
-	}
 	n, err := d.Drive.ReadAt(ctx, name, off, p)
 	if d.read != nil {
 		d.read(n)
