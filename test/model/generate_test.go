@@ -132,6 +132,9 @@ func tourOf(seed int, kind string) []string {
 	if seed > 16 && slices.Contains(withBucket, kind) { // it waits too long for the seeds of CI
 		badDay += " crash-in-outage"
 	}
+	if seed > 2 && (kind == single || kind == cluster) {
+		badDay += " pull-disk"
+	}
 	return strings.Fields([]string{
 		fillVolume + "restart trash-restore",
 		fillVolume + "evacuate replace-drive volume-delete",

@@ -197,6 +197,7 @@ var operations = []operation{
 	{name: "damage", feature: faults, weight: 8, stores: withDrives, draw: drawDamage, run: damageFile},
 
 	{name: "outage", feature: "disasters", weight: 1, stores: withDrives, door: canStore, draw: drawOutage, run: outage},
+	{name: "pull-disk", stores: withDrives, run: pullDisk},
 	{name: "crash-in-outage", feature: "disasters", stores: withBucket, door: isOwnMount, run: crashInOutage},
 	{name: "bucket-outage", feature: "disasters", weight: 2, stores: withBucket, door: canStore, via: can[lister], draw: drawHow("reset", "503"), run: bucketOutage},
 	{name: "bucket-cap", feature: "disasters", weight: 2, stores: withBucket, door: can[putter], run: bucketCap},

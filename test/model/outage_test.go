@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -70,6 +71,29 @@ func outage(w *world, s step) error {
 		return err
 	}
 	return errors.Join(removeTree(w, inboxDir), awaitHealth(w))
+}
+
+// pullDisk takes a disk from a running server, and returns it. The status must call it absent and nothing lost, and the store
+// must take a file meanwhile (D35).
+func pullDisk(w *world, s step) error {
+	disks := slices.DeleteFunc(w.drives(), func(d drive) bool { return d.tier != "hot" || d.builtin || d.bucket })
+	if len(disks) < 2 {
+		return errSkip
+	}
+	pulled, data := disks[len(disks)-1], w.freshContent()
+	if err := errors.Join(makeInbox(w, "hot:2"), complete(w, s), pulled.unplug()); err != nil {
+		return err
+	}
+	status := awaitStatus(w, "the disk is absent", func(s api.Status) bool {
+		return slices.ContainsFunc(s.Drives, func(d api.Drive) bool { return d.Name == pulled.name && d.State != "online" })
+	})
+	if strings.Contains(fmt.Sprint(status.Problems), "from a backup") {
+		return violated("status", "drive %s is only absent, and the status says %q", pulled.name, status.Problems)
+	}
+	if err := errors.Join(store(w, "rest", inboxDir+"/f", data), pulled.plug(), quiesce(w), awaitHealth(w)); err != nil {
+		return err
+	}
+	return errors.Join(checkStored(w, inboxDir+"/f", data), removeTree(w, inboxDir), readBack(w))
 }
 
 func makeInbox(w *world, copies string) error {

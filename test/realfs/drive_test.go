@@ -1,0 +1,156 @@
+//go:build linux
+
+package realfs
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/drive/dir"
+	"github.com/strakefs/strake/internal/backend/drive/drivetest"
+	"github.com/strakefs/strake/internal/backend/drive/identity"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/test/harness"
+)
+
+func openDrive(t *testing.T, path string) *dir.Drive {
+	d, err := dir.Open(dir.Options{Path: path, Reserve: -1, Owner: &identity.Owner{Store: identity.StoreID{1}}})
+	must(t, err)
+	t.Cleanup(func() { d.Close() })
+	return d
+}
+
+func newDrive(t *testing.T, on *disk) *dir.Drive {
+	must(t, dir.InitProven(t.Context(), osfs.OS{}, on.drive, dir.Identity{ID: 1}))
+	return openDrive(t, on.drive)
+}
+
+func TestConformance(t *testing.T) {
+	harness.NightlyOnly(t)
+	forEach(t, fileSystems(), func(t *testing.T, f fileSystem) {
+		on, n := f.make(t), 0
+		drivetest.Run(t, func(t *testing.T) drive.Drive {
+			n++
+			must(t, dir.Init(osfs.OS{}, fmt.Sprint(on.drive, n), dir.Identity{ID: 1}))
+			return openDrive(t, fmt.Sprint(on.drive, n))
+		}, drivetest.Capabilities{Reopen: func(t *testing.T, _ drive.Drive) drive.Drive { return openDrive(t, fmt.Sprint(on.drive, n)) }})
+	})
+}
+
+const blob = "seg/00/film"
+
+var film = drivetest.Bytes(1, 300_000)
+
+func readFilm(ctx context.Context, d drive.Drive, name string) error {
+	got, err := drivetest.Get(ctx, d, name)
+	if err == nil && !bytes.Equal(got, film) {
+		return fsapi.Errorf(fsapi.Corrupt, "%s has other bytes", name)
+	}
+	return err
+}
+
+func putFilm(ctx context.Context, d drive.Drive, name string) error {
+	return drivetest.Put(ctx, d, name, film, int64(len(film)), len(film))
+}
+
+// TestDrive takes one drive on each file system through every outage, and then damages it.
+func TestDrive(t *testing.T) {
+	forEach(t, fileSystems(), func(t *testing.T, f fileSystem) {
+		on, ctx := f.make(t), t.Context()
+		d := newDrive(t, on)
+		must(t, putFilm(ctx, d, blob))
+		for _, o := range outages {
+			t.Log(o.name)
+			survive(t, d, on, o)
+		}
+		must(t, readFilm(ctx, d, blob))
+		on.flip(film[200_000:200_032])
+		if err := readFilm(drive.Uncached(ctx), d, blob); fsapi.FailureOf(err) != fsapi.FailureCorrupt {
+			t.Errorf("a check of a damaged blob that is in the page cache: %v", err)
+		}
+	})
+}
+
+func survive(t *testing.T, d *dir.Drive, on *disk, o outage) {
+	ctx := t.Context()
+	must(t, readFilm(ctx, d, blob)) // so that it is open, and cached
+	unfinished, err := d.Create(ctx, "seg/00/unfinished-"+o.name, 0)
+	must(t, err)
+	defer unfinished.Abort()
+
+	watched := *on
+	watched.cut = func() {
+		if on.cut(); !o.unnoticed {
+			expectOutage(t, d)
+		}
+	}
+	if o.begin(t, &watched); !o.unnoticed {
+		expectOutage(t, d)
+	}
+	o.end(t, on)
+
+	must(t, readFilm(ctx, d, blob))
+	must(t, readFilm(drive.Uncached(ctx), d, blob))
+	if _, err := d.Stat(ctx, "absent"); !errors.Is(err, fsapi.NotExist) {
+		t.Errorf("%s: a probe afterwards: %v", o.name, err)
+	}
+	must(t, putFilm(ctx, d, "seg/00/"+o.name))
+	must(t, readFilm(drive.Uncached(ctx), d, "seg/00/"+o.name))
+	if !dir.Locked(osfs.OS{}, on.drive) {
+		t.Errorf("%s: the drive is not locked again", o.name)
+	}
+}
+
+// expectOutage requires that no call succeeds, and that none says anything about the data.
+func expectOutage(t *testing.T, d drive.Drive) {
+	t.Helper()
+	ctx := t.Context()
+	_, probe := d.Stat(ctx, "absent")
+	for call, err := range map[string]error{
+		"probe": probe, "check": readFilm(drive.Uncached(ctx), d, blob), "list": d.List(ctx, "", "", func(drive.Blob) error { return nil }),
+		"put": putFilm(ctx, d, "seg/01/late"), "replace": d.Replace(ctx, "pointer", nil), "delete": d.Delete(ctx, blob),
+	} {
+		if fsapi.FailureOf(err) != fsapi.FailureUnavailable {
+			t.Errorf("%s during the outage is %v: %v", call, fsapi.FailureOf(err), err)
+		}
+	}
+}
+
+// A drive that sleeps, or only holds backups, gets no probes.
+func TestIdleDriveLetsGo(t *testing.T) {
+	forEach(t, []fileSystem{ext4, xfs}, func(t *testing.T, f fileSystem) {
+		on := f.make(t)
+		d := newDrive(t, on)
+		must(t, errors.Join(putFilm(t.Context(), d, blob), readFilm(t.Context(), d, blob)))
+		run(t, "xfs_io -x -c shutdown %s", on.at) // as Linux does when a device is removed
+		pull(t, on)
+		remount(t, on)
+		must(t, readFilm(t.Context(), d, blob))
+	})
+}
+
+func TestRefusals(t *testing.T) {
+	for reason, newDisk := range map[string]func() *disk{
+		"--vfs-cache-mode off": func() *disk { return newRclone(t, "writes") },
+		"read-only file system": func() *disk {
+			d := ext4.make(t)
+			run(t, "mount -o remount,ro %s", d.at)
+			return d
+		},
+	} {
+		on := newDisk()
+		if err := dir.InitProven(t.Context(), osfs.OS{}, on.drive, dir.Identity{ID: 1}); err == nil || !strings.Contains(err.Error(), reason) {
+			t.Errorf("want a refusal with %q: %v", reason, err)
+		}
+		if _, err := os.Stat(on.drive); !osfs.Absent(err) {
+			t.Errorf("%s: the refused directory stays: %v", reason, err)
+		}
+	}
+}

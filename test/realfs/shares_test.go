@@ -1,0 +1,85 @@
+//go:build linux
+
+package realfs
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/strakefs/strake/test/harness"
+	"github.com/strakefs/strake/test/vm"
+)
+
+// shareVariable has, in a virtual machine, the arguments of mount(8) for the share to test.
+const shareVariable = "REALFS_SHARE"
+
+// shareOfGuest returns the file system to test if this is such a machine. A cut sends its packets nowhere.
+func shareOfGuest() (fileSystem, bool) {
+	share := os.Getenv(shareVariable)
+	return fileSystem{"share", func(t *testing.T) *disk {
+		d := &disk{at: mountPoint(t)}
+		d.drive = d.at + "/" + filepath.Base(d.at)
+		d.cut = func() { run(t, "ip neighbour replace %s lladdr 02:00:00:00:00:99 dev vec0", vm.Server) }
+		d.mend = func() { try(t, "ip neighbour delete %s dev vec0", vm.Server) }
+		d.mount = func() error {
+			d.mend()
+			_, err := try(t, "mount %s %s", share, d.at)
+			return err
+		}
+		harness.Eventually(t, "the share is mounted", d.mount)
+		d.flip = func(text []byte) { // a second mount has its own cache
+			other := mountPoint(t)
+			run(t, "mount %s %s", share, other)
+			flipIn(t, other+"/"+filepath.Base(d.at), text)
+		}
+		return d
+	}}, share != ""
+}
+
+// TestShares repeats the other tests on soft mounts of the kernel's NFS and SMB clients.
+func TestShares(t *testing.T) {
+	harness.NightlyOnly(t)
+	const soft = "soft,timeo=20,retrans=1,nosharecache"
+	for name, share := range map[string]struct {
+		serve func(*testing.T, *vm.Net)
+		mount string
+	}{
+		"nfs3": {serveNFS, "-t nfs -o vers=3,proto=tcp,port=2049,mountport=2049,mountproto=tcp,nolock," + soft + " server:/"},
+		"nfs4": {serveNFS, "-t nfs -o vers=4.2," + soft + " server:/"},
+		"smb":  {serveSMB, "-t cifs -o guest,sec=none,soft,echo_interval=2,nosharesock //" + vm.Server + "/share"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n := vm.New(t)
+			share.serve(t, n)
+			self, err := os.Executable()
+			must(t, err)
+			t.Log(n.Run(fmt.Sprintf("modprobe -a loop fuse nfsv3 nfsv4 cifs nls_utf8 hmac md5 cmac sha512 gcm ccm\n"+
+				"%s=%q STRAKE_BIN=%q STRAKE_NIGHTLY=1 CI=true %q -test.v -test.run %q",
+				shareVariable, share.mount, harness.Program(t), self, *inGuest)))
+		})
+	}
+}
+
+var inGuest = flag.String("guest", "^Test(Conformance|Drive|Life)$", "the tests that TestShares runs on each share")
+
+func serveNFS(t *testing.T, n *vm.Net) {
+	home := tempDir(t)
+	config := fmt.Sprintf("[nfs]\nlisten = \"%s:2049\"\n[[export]]\npath = \"/\"\nclients = [\"%[1]s/24\"]\nsquash = \"none\"\n", vm.Server)
+	must(t, os.WriteFile(home+"/strake.toml", []byte(config), 0o600))
+	harness.Serve(t, n.Command(harness.Program(t), "serve", "--data", home+"/store", "--config", home+"/strake.toml"))
+}
+
+func serveSMB(t *testing.T, n *vm.Net) {
+	home, config := tempDir(t), "[global]\nmap to guest = bad user\nguest account = root\n"
+	for _, key := range []string{"private dir", "lock directory", "state directory", "cache directory", "pid directory", "ncalrpc dir"} {
+		config += key + " = " + home + "\n"
+	}
+	config += "log file = " + home + "/log\n[share]\nguest ok = yes\nread only = no\npath = " + tempDir(t) + "\n"
+	must(t, errors.Join(os.Chmod(home, 0o755), os.WriteFile(home+"/smb.conf", []byte(config), 0o600)))
+	harness.Start(t, n.Command(harness.Tool(t, "smbd"), "--foreground", "--configfile="+home+"/smb.conf"))
+}
