@@ -12,6 +12,9 @@ import (
 
 func newReadBack(lookup extentLookup) *blob.ReadBack {
 	return blob.NewReadBack(func(ctx context.Context, off, end int64) []fsapi.Extent {
+		if limit, ok := vfs.ReadEnd(ctx); ok && limit > off {
+			end = min(end, limit)
+		}
 		exts, _, _ := lookup(ctx, off, end, true) // after an error there are none, and only speed suffers
 		return exts
 	})

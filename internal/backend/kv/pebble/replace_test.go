@@ -185,6 +185,21 @@ func TestScrubFindsDamage(t *testing.T) {
 	}
 }
 
+func TestScrubOfAnUnpluggedDiskFindsNoDamage(t *testing.T) {
+	fault := osfstest.NewFault(osfs.OS{}, nil)
+	c := newCopied(t, fault)
+	fault.SetRule(func(call osfstest.Call) (out osfstest.Outcome) {
+		if call.Op == osfstest.OpRead && !isTable(call.Name) { // a compaction may be reading tables
+			out.Err = syscall.EIO
+		}
+		return out
+	})
+	defer fault.SetRule(nil)
+	if err := c.e.Scrub(t.Context()); !fsapi.IsInaccessible(err) || c.e.Stats().Damage != nil {
+		t.Errorf("the scrub says %v", err)
+	}
+}
+
 func TestUnreadableSectorIsDamageWhileItLasts(t *testing.T) {
 	fault := osfstest.NewFault(osfs.OS{}, nil)
 	c := newCopied(t, fault)

@@ -52,14 +52,38 @@ func (s *store) Scrub(ctx context.Context) error {
 	return nil
 }
 
-// verifyFile runs verify. It records corruption and media errors as damage to name, and only returns other errors.
+// verifyFile runs verify. It records corruption as damage to name, and a media error if that recurs while the disk delivers another
+// file. It only returns other errors.
 func (s *store) verifyFile(name string, verify func(*database) error) error {
-	err := s.withDatabase(verify)
+	var err error
+	for range 2 {
+		if err = s.withDatabase(verify); !fsapi.IsMediaError(err) {
+			break
+		}
+		if outage := s.withDatabase((*database).probe); fsapi.IsMediaError(outage) {
+			return fsapi.Codef(fsapi.IO, fsapi.CodeOutage, "kv: scrub %s: its disk does not respond: %v", name, outage)
+		}
+	}
 	if !pebble.IsCorruptionError(err) && !fsapi.IsMediaError(err) && !errors.Is(err, errUnreadable) {
 		return fsapi.Wrap(errKind(err), err, "kv: scrub "+name)
 	}
 	err = damagedFile(name, err)
 	s.reportDamage(err)
+	return err
+}
+
+// probe reads from the device a file that no scrub covers.
+func (d *database) probe() error {
+	desc, err := pebble.Peek(d.dir, d.guard)
+	if err != nil {
+		return err
+	}
+	f, err := d.guard.Open(desc.OptionsFilename, fromDevice{})
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	_, err = f.ReadAt(make([]byte, 1), 0)
 	return err
 }
 

@@ -48,6 +48,8 @@ type raftLog struct {
 	fileSize   int64 // of the last file, including the zero fill
 	mustRotate bool  // a write failed, so the bytes after end are undefined
 
+	damagedOnDisk atomic.Bool // a damaged file has left files, but is not durably removed
+
 	mu          sync.Mutex
 	state       logState    // as it is on disk; guarded by mu
 	base        uint64      // index of the entry before slots[0]; guarded by mu
@@ -479,6 +481,9 @@ func (l *raftLog) removeObsoleteFiles() error {
 	var old []*logFile
 	for len(l.files) > 0 && l.files[0].number < need {
 		old = append(old, l.files[0])
+		if l.files[0].damaged.Load() {
+			l.damagedOnDisk.Store(true)
+		}
 		l.files = l.files[1:]
 	}
 	l.mu.Unlock()
@@ -487,6 +492,9 @@ func (l *raftLog) removeObsoleteFiles() error {
 		if err := l.fs.Remove(l.filePath(f.number)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return diskError(err, "remove "+l.filePath(f.number)) // openLog removes it
 		}
+	}
+	if slices.ContainsFunc(old, func(f *logFile) bool { return f.damaged.Load() }) { // openLog would fail on it
+		l.damagedOnDisk.Store(l.fs.SyncDir(l.dir) != nil)
 	}
 	return nil
 }

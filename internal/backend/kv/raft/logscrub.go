@@ -30,7 +30,7 @@ func (n *Node) scrubLog(ctx context.Context) error {
 		if clock.Sleep(ctx, n.opts.Clock, n.opts.electionTimeout()) != nil || n.ctx.Err() != nil {
 			break
 		}
-		if !n.log.hasDamage() {
+		if !n.log.hasDamage() && !n.log.damagedOnDisk.Load() {
 			n.opts.Log.Warn("metadata: a file of the Raft log was damaged and has been replaced; nothing is lost", "damage", damage)
 			return nil
 		}

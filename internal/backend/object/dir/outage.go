@@ -31,7 +31,7 @@ func (b *bucket) checkMounted() error {
 	}
 	// ~tmp alone proves nothing: releases before 0.27.0 made it in empty mount points. A copy of a store may lack it.
 	hasObjects := slices.ContainsFunc(names, func(name string) bool { return !hidden(name) })
-	if slices.Contains(names, lockFile) || hasObjects && (hasTemps || known == nil) {
+	if slices.Contains(names, lockFile) && known == nil || hasObjects && (hasTemps || known == nil) {
 		if hasTemps {
 			b.temps.Store(&temps)
 		}
@@ -102,13 +102,16 @@ func (b *bucket) probe(suspect string) error {
 			failure = err
 		}
 	}
-	if errors.Is(failure, fsapi.Corrupt) { // all may be damaged, but exfat-fuse also reads garbage from a disk that is gone
-		temp := path.Join(b.root, tempDir, rand.Text())
-		failure = osfs.WriteSynced(b.fs, temp, []byte{1}, 0o600)
+	if fsapi.IsDamage(failure) { // all may be damaged, but exfat-fuse also reads garbage from a disk that is gone
+		temp, unreadable := path.Join(b.root, tempDir, rand.Text()), fsapi.IsMediaError(failure)
+		if failure = osfs.WriteSynced(b.fs, temp, []byte{1}, 0o600); failure == nil {
+			_, failure = osfs.ReadFile(osfs.Uncached(b.fs), temp)
+		}
 		_ = b.fs.Remove(temp) // on failure, a later Open removes it
-		if !fsapi.IsMediaError(failure) {
+		if failure == nil || !unreadable && !fsapi.IsMediaError(failure) {
 			return nil
 		}
+		return fsapi.Errorf(fsapi.NoDevice, "the disk or file server of %s does not respond: %v", b.root, failure)
 	}
 	return b.outage(failure)
 }

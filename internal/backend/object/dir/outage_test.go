@@ -23,7 +23,7 @@ func everyCall(t *testing.T, s object.Store) []error {
 }
 
 func TestEmptyMountPointIsAnOutage(t *testing.T) {
-	for _, left := range []string{"..", ".", "~tmp", "photos"} {
+	for _, left := range []string{"..", ".", "~tmp", "~lock", "photos"} {
 		root := t.TempDir() + "/b"
 		s := opened(t, dir.Options{Path: root})
 		if err := errors.Join(errors.Join(everyCall(t, s)...), os.Rename(root, root+".away"), os.MkdirAll(filepath.Join(root, left), 0o700)); err != nil {
