@@ -84,6 +84,8 @@ func survive(t *testing.T, d *dir.Drive, on *disk, o outage) {
 	unfinished, err := d.Create(ctx, "seg/00/unfinished-"+o.name, 0)
 	must(t, err)
 	defer unfinished.Abort()
+	last := "seg/" + o.name + "/last"
+	must(t, putFilm(ctx, d, last))
 
 	watched := *on
 	watched.cut = func() {
@@ -97,7 +99,7 @@ func survive(t *testing.T, d *dir.Drive, on *disk, o outage) {
 	o.end(t, on)
 
 	must(t, readFilm(ctx, d, blob))
-	must(t, readFilm(drive.Uncached(ctx), d, blob))
+	must(t, readFilm(drive.Uncached(ctx), d, last))
 	if _, err := d.Stat(ctx, "absent"); !errors.Is(err, fsapi.NotExist) {
 		t.Errorf("%s: a probe afterwards: %v", o.name, err)
 	}

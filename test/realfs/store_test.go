@@ -75,7 +75,8 @@ func (s *server) status() (st api.Status, err error) {
 		return st, err
 	}
 	text := fmt.Sprint(st.Problems, st.Advice)
-	if slices.ContainsFunc(falseWords, func(w string) bool { return strings.Contains(text, w) }) || st.Redundancy.Lost.Segments > 0 && !st.Redundancy.Outage {
+	untrue := slices.ContainsFunc(falseWords, func(w string) bool { return strings.Contains(text, w) })
+	if (untrue || st.Redundancy.Lost.Segments > 0 && !st.Redundancy.Outage) && !s.t.Failed() {
 		s.t.Errorf("the status says: %s %+v", text, st.Redundancy)
 	}
 	return st, nil

@@ -70,6 +70,15 @@ func (OS) ReadDir(name string) ([]string, error) {
 // SyncDir calls fsync(2) on a directory. Some SMB mounts and shared folders of virtual machines do not support
 // that, which is not an error: their server decides when a name is durable.
 func (o OS) SyncDir(name string) error {
+	for _, branch := range unionBranches(name) { // mergerfs confirms the fsync of a directory, and does nothing
+		if err := o.syncDir(branch); err != nil && !Absent(err) && !errors.Is(err, fs.ErrPermission) { // a container may not see it
+			return err
+		}
+	}
+	return o.syncDir(name)
+}
+
+func (o OS) syncDir(name string) error {
 	d, err := o.OpenFile(name, os.O_RDONLY, 0)
 	if err != nil {
 		return err

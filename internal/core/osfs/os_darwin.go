@@ -17,6 +17,8 @@ func (f *osFile) Sync() error {
 	})
 }
 
+func unionBranches(string) []string { return nil }
+
 func willNeed(int, int64, int64) error { return nil }
 
 func syncRange(int, int64, int64) error { return nil }

@@ -1,6 +1,10 @@
 package osfs
 
-import "golang.org/x/sys/unix"
+import (
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
 
 // DirectIO is the flag of OpenFile that bypasses the page cache: O_DIRECT of
 // open(2). Memory, offsets and lengths must then be multiples of DirectAlign.
@@ -45,4 +49,22 @@ func statFS(name string) (Capacity, error) {
 		unit = st.Bsize
 	}
 	return Capacity{Total: bytesOf(st.Blocks, unit), Free: bytesOf(st.Bfree, unit), Avail: bytesOf(st.Bavail, unit)}, nil
+}
+
+// unionBranches returns the directories that make up a directory of mergerfs, and nil for any other.
+func unionBranches(name string) []string {
+	const attribute = "user.mergerfs.allpaths"
+	var st unix.Stat_t
+	if unix.Stat(name, &st) != nil || unix.Major(st.Dev) != 0 {
+		return nil
+	}
+	if _, err := unix.Getxattr(name, attribute, nil); err != nil {
+		return nil
+	}
+	paths := make([]byte, 64<<10) // the most that Linux allows an attribute
+	n, err := unix.Getxattr(name, attribute, paths)
+	if err != nil {
+		return nil
+	}
+	return strings.Split(string(paths[:n]), "\x00")
 }

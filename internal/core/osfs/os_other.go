@@ -10,6 +10,8 @@ const DirectIO = 0
 // SyncData falls back to the stronger Sync.
 func (f *osFile) SyncData() error { return f.Sync() }
 
+func unionBranches(string) []string { return nil }
+
 func willNeed(int, int64, int64) error { return nil }
 
 func syncRange(int, int64, int64) error { return nil }

@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"os"
 	"path"
+	"strings"
 	"syscall"
 
 	"github.com/strakefs/strake/internal/backend/drive"
@@ -35,13 +37,13 @@ func (d *Drive) publish(ctx context.Context, temp, name string) error {
 	if errors.Is(err, fs.ErrExist) {
 		// A killed process may have linked the name without syncing the directory. Sync it now, so that
 		// fsapi.Exist implies a durable blob.
-		if err = d.fs.SyncDir(d.file(dir)); err == nil {
+		if err = d.syncName(name); err == nil {
 			err = fsapi.Errorf(fsapi.Exist, "there is a blob of that name")
 		}
 		return d.wrapError(err, "commit", name)
 	}
 	if err == nil {
-		err = d.fs.SyncDir(d.file(dir))
+		err = d.syncName(name)
 	}
 	if err == nil { // the directory that was synced may be that of a later mount
 		_, err = d.fs.Stat(d.file(name))
@@ -53,6 +55,21 @@ func (d *Drive) publish(ctx context.Context, temp, name string) error {
 		return d.wrapError(missingDirAsIO(err), "commit", name)
 	}
 	return nil
+}
+
+// syncName makes the name of a blob durable. Linux reports success for the fsync of a directory whose FUSE server lacks that call,
+// as sshfs and union mounts do. There the file is synced again, which on a journaling file system covers its new name.
+func (d *Drive) syncName(name string) error {
+	if kind := d.traits().Type; kind == "fuse" || strings.HasPrefix(kind, "fuse.") && kind != rclone {
+		f, err := d.fs.OpenFile(d.file(name), os.O_RDONLY, 0)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(f.Sync(), f.Close()); err != nil {
+			return err
+		}
+	}
+	return d.fs.SyncDir(path.Dir(d.file(name)))
 }
 
 // publishOver is publish for drive.Rewrite: temp, of size bytes, takes the place of any blob of that name.
@@ -240,5 +257,5 @@ func (d *Drive) renameOver(temp, name string, size int64) error {
 	}
 	d.handles.invalidate(name) // a reader may have cached the old file meanwhile
 	d.addUsage(name, size)
-	return cmp.Or(d.fs.SyncDir(path.Dir(d.file(name))), d.checkUnbroken(s)) // it may have synced a later mount
+	return cmp.Or(d.syncName(name), d.checkUnbroken(s)) // it may have synced a later mount
 }
