@@ -132,7 +132,7 @@ func tourOf(seed int, kind string) []string {
 	if seed > 16 && slices.Contains(withBucket, kind) { // it waits too long for the seeds of CI
 		badDay += " crash-in-outage"
 	}
-	if seed > 2 && (kind == single || kind == cluster) {
+	if kind == single || kind == cluster {
 		badDay += " pull-disk"
 	}
 	return strings.Fields([]string{

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/strakefs/strake/internal/backend/drive"
@@ -114,15 +115,20 @@ func survive(t *testing.T, d *dir.Drive, on *disk, o outage) {
 func expectOutage(t *testing.T, d drive.Drive) {
 	t.Helper()
 	ctx := t.Context()
-	_, probe := d.Stat(ctx, "absent")
-	for call, err := range map[string]error{
-		"probe": probe, "check": readFilm(drive.Uncached(ctx), d, blob), "list": d.List(ctx, "", "", func(drive.Blob) error { return nil }),
-		"put": putFilm(ctx, d, "seg/01/late"), "replace": d.Replace(ctx, "pointer", nil), "delete": d.Delete(ctx, blob),
-	} {
+	expect := func(call string, err error) {
 		if fsapi.FailureOf(err) != fsapi.FailureUnavailable {
 			t.Errorf("%s during the outage is %v: %v", call, fsapi.FailureOf(err), err)
 		}
 	}
+	_, err := d.Stat(ctx, "absent")
+	expect("probe", err)
+	var calls sync.WaitGroup // on a share, each waits for timeouts
+	defer calls.Wait()
+	calls.Go(func() { expect("check", readFilm(drive.Uncached(ctx), d, blob)) })
+	calls.Go(func() { expect("list", d.List(ctx, "", "", func(drive.Blob) error { return nil })) })
+	calls.Go(func() { expect("put", putFilm(ctx, d, "seg/01/late")) })
+	calls.Go(func() { expect("replace", d.Replace(ctx, "pointer", nil)) })
+	calls.Go(func() { expect("delete", d.Delete(ctx, blob)) })
 }
 
 // A drive that sleeps, or only holds backups, gets no probes.

@@ -17,14 +17,14 @@ import (
 // shareVariable has, in a virtual machine, the arguments of mount(8) for the share to test.
 const shareVariable = "REALFS_SHARE"
 
-// shareOfGuest returns the file system to test if this is such a machine. A cut sends its packets nowhere.
+// shareOfGuest returns the file system to test if this is such a machine. A cut takes away its route to the server.
 func shareOfGuest() (fileSystem, bool) {
 	share := os.Getenv(shareVariable)
 	return fileSystem{"share", func(t *testing.T) *disk {
 		d := &disk{at: mountPoint(t)}
 		d.drive = d.at + "/" + filepath.Base(d.at)
-		d.cut = func() { run(t, "ip neighbour replace %s lladdr 02:00:00:00:00:99 dev vec0", vm.Server) }
-		d.mend = func() { try(t, "ip neighbour delete %s dev vec0", vm.Server) }
+		d.cut = func() { run(t, "ip route add unreachable %s", vm.Server) }
+		d.mend = func() { try(t, "ip route delete unreachable %s", vm.Server) }
 		d.mount = func() error {
 			d.mend()
 			_, err := try(t, "mount %s %s", share, d.at)
@@ -43,7 +43,7 @@ func shareOfGuest() (fileSystem, bool) {
 // TestShares repeats the other tests on soft mounts of the kernel's NFS and SMB clients.
 func TestShares(t *testing.T) {
 	harness.NightlyOnly(t)
-	const soft = "soft,timeo=20,retrans=1,nosharecache"
+	const soft = "soft,timeo=10,retrans=1,nosharecache"
 	for name, share := range map[string]struct {
 		serve func(*testing.T, *vm.Net)
 		mount string
