@@ -80,6 +80,8 @@ func (b *bucket) diagnose(err error, key string) error {
 		return err
 	case fsapi.FailureOf(err) == fsapi.FailureAbsent:
 		return cmp.Or(b.checkMounted(), err)
+	case fsapi.IsMediaError(err) && device.TraitsOf(b.root).Soft:
+		return fsapi.Errorf(fsapi.IO, "%v, which on this mount can be a timeout", err)
 	}
 	return cmp.Or(b.probe(key), err)
 }
