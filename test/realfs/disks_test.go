@@ -152,8 +152,9 @@ func flipIn(t *testing.T, root string, text []byte) {
 		piece := make([]byte, 1<<20+len(text)-1)
 		for off, end := f.Seek(0, unix.SEEK_DATA); end == nil; off, end = f.Seek(off+1<<20, unix.SEEK_DATA) {
 			n, _ := f.ReadAt(piece, off)
-			if i := bytes.Index(piece[:n], text); i >= 0 {
-				_, err := f.WriteAt([]byte{text[0] ^ 1}, off+int64(i))
+			for i := bytes.Index(piece[:n], text); i >= 0; i = bytes.Index(piece[:n], text) {
+				piece[i] ^= 1
+				_, err := f.WriteAt(piece[i:i+1], off+int64(i))
 				must(t, err)
 				flipped = true
 			}
