@@ -17,14 +17,15 @@ const calls = "errors.New fmt.Errorf fsapi.Errorf fsapi.Codef regexp.MustCompile
 
 // allowedGlobals are package variables that may stay, with the reason.
 var allowedGlobals = map[string]string{
-	"internal/core/memory.runtimeLimit":     "the Go runtime has one memory limit, which the configuration and the pacer share",
-	"internal/backend/drive/device.system":  "the disks are of the machine; on macOS it remembers the slow answers of diskutil",
-	"internal/backend/drive/dir.quotaUsers": "a directory is of the machine, whichever store or node of the process opens it",
-	"internal/backend/kv/pebble.openFiles":  "the limit of descriptors is of the process, whichever group opens a database",
-	"internal/core/osfs.createFor":          "like the umask, it applies to every file that the process creates",
-	"internal/door/localmount.process":      "sync(2) reaches the process once, whichever server, group or client in it has mounted",
-	"internal/door/localmount.hook":         "it serves that one sync(2)",
-	"test/servers.given":                    "ports are of the process, whichever test asks for one",
+	"internal/core/memory.runtimeLimit":        "the Go runtime has one memory limit, which the configuration and the pacer share",
+	"internal/backend/drive/device.system":     "the disks are of the machine; on macOS it remembers the slow answers of diskutil",
+	"internal/backend/drive/dir.quotaUsers":    "a directory is of the machine, whichever store or node of the process opens it",
+	"internal/backend/drive/dir.cachedHandles": "the limit of descriptors is that of the process",
+	"internal/backend/kv/pebble.openFiles":     "the limit of descriptors is of the process, whichever group opens a database",
+	"internal/core/osfs.createFor":             "like the umask, it applies to every file that the process creates",
+	"internal/door/localmount.process":         "sync(2) reaches the process once, whichever server, group or client in it has mounted",
+	"internal/door/localmount.hook":            "it serves that one sync(2)",
+	"test/servers.given":                       "ports are of the process, whichever test asks for one",
 }
 
 // allowedInits are init functions that may stay, with the reason.
