@@ -6,9 +6,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"os"
-	"path/filepath"
-	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
@@ -31,36 +28,18 @@ type Process struct {
 
 // Self describes this process. dir is the osfs.FileID of the data directory's lock file, which the caller must hold.
 func Self(dir string) Process {
-	namespace, _ := os.Readlink("/proc/self/ns/pid") // empty if unavailable
-	_, start := procStat("self")
-	return Process{Boot: host.BootID(), Namespace: namespace, PID: os.Getpid(), Start: start, Dir: dir, Machine: machine()}
+	start, _ := host.ProcessStart(os.Getpid())
+	return Process{Boot: host.BootID(), Namespace: host.PIDNamespace(), PID: os.Getpid(), Start: start, Dir: dir, Machine: machine()}
 }
 
-// machine returns a hash of the hardware's identifiers, which a copy of a disk or of a virtual machine does not
-// share with its original; "": none is readable.
+// machine returns a hash of host.HardwareID, or "" if that is unknown.
 func machine() string {
-	ids, _ := os.ReadFile("/sys/class/dmi/id/product_uuid") // readable only by root
-	cards, _ := filepath.Glob("/sys/class/net/*/device")
-	for _, card := range cards {
-		address, _ := os.ReadFile(filepath.Join(filepath.Dir(card), "address"))
-		ids = append(ids, address...)
-	}
+	ids := host.HardwareID()
 	if len(ids) == 0 {
 		return ""
 	}
 	sum := sha256.Sum256(ids)
 	return hex.EncodeToString(sum[:16])
-}
-
-// procStat returns the state and start time of a process (proc_pid_stat(5)), or empty strings if unknown.
-func procStat(pid string) (state, start string) {
-	b, _ := os.ReadFile("/proc/" + pid + "/stat")
-	text := string(b)
-	fields := strings.Fields(text[strings.LastIndexByte(text, ')')+1:]) // the name may have spaces
-	if len(fields) < 20 {
-		return "", ""
-	}
-	return fields[0], fields[19]
 }
 
 // Runs reports whether another server still runs. known is false where this machine cannot tell.
@@ -73,8 +52,8 @@ func (p Process) Runs(other Process) (runs, known bool) {
 	case p.Namespace == "" || p.Namespace != other.Namespace || other.PID <= 0 || p.PID == other.PID:
 		return false, false
 	}
-	if state, start := procStat(strconv.Itoa(other.PID)); start != "" {
-		return start == other.Start && state != "Z", true
+	if start, zombie := host.ProcessStart(other.PID); start != "" {
+		return start == other.Start && !zombie, true
 	}
 	// /proc may hide the processes of other users.
 	found, err := os.FindProcess(other.PID)

@@ -1,7 +1,10 @@
 package host
 
 import (
+	"strconv"
+	"syscall"
 	"time"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -25,4 +28,26 @@ func bootID() string {
 func memory() int64 {
 	n, _ := unix.SysctlUint64("hw.memsize") // unknown is 0
 	return int64(n)
+}
+
+// hardwareID is gethostuuid(2), for which Go has no wrapper. The addresses of a Mac's network cards are partly random.
+func hardwareID() []byte {
+	var id [16]byte
+	timeout := syscall.Timespec{Sec: 5}
+	if _, _, errno := syscall.Syscall(syscall.SYS_GETHOSTUUID, uintptr(unsafe.Pointer(&id)), uintptr(unsafe.Pointer(&timeout)), 0); errno != 0 {
+		return nil
+	}
+	return id[:]
+}
+
+// pidNamespace is constant, because macOS has only one.
+func pidNamespace() string { return "host" }
+
+func processStart(pid int) (start string, zombie bool) {
+	const szomb = 5 // sys/proc.h
+	info, err := unix.SysctlKinfoProc("kern.proc.pid", pid)
+	if err != nil {
+		return "", false
+	}
+	return strconv.FormatInt(info.Proc.P_starttime.Nano(), 10), info.Proc.P_stat == szomb
 }

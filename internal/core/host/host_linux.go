@@ -2,6 +2,8 @@ package host
 
 import (
 	"os"
+	"path/filepath"
+	"strconv"
 	"strings"
 	"time"
 
@@ -24,3 +26,33 @@ func bootID() string {
 }
 
 func memory() int64 { return 0 }
+
+func hardwareID() []byte {
+	ids, _ := os.ReadFile("/sys/class/dmi/id/product_uuid") // readable only by root
+	cards, _ := filepath.Glob("/sys/class/net/*/device")
+	for _, card := range cards {
+		address, _ := os.ReadFile(filepath.Join(filepath.Dir(card), "address"))
+		ids = append(ids, address...)
+	}
+	return ids
+}
+
+func pidNamespace() string {
+	name, _ := os.Readlink("/proc/self/ns/pid") // unknown is empty
+	return name
+}
+
+// processStart reads proc_pid_stat(5).
+func processStart(pid int) (start string, zombie bool) {
+	name := strconv.Itoa(pid)
+	if pid == os.Getpid() { // /proc may belong to another namespace
+		name = "self"
+	}
+	b, _ := os.ReadFile("/proc/" + name + "/stat")
+	text := string(b)
+	fields := strings.Fields(text[strings.LastIndexByte(text, ')')+1:]) // the name may have spaces
+	if len(fields) < 20 {
+		return "", false
+	}
+	return fields[19], fields[0] == "Z"
+}
