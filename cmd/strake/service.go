@@ -119,12 +119,16 @@ func (c *serviceInstallCmd) Run(g *globals) error {
 		}
 		return err
 	}
-	when := "login"
+	when, disks := "login", ""
 	if s.boot {
-		when = "boot"
+		when, disks = "boot", ". macOS now mounts external disks at boot, too"
+		if err := s.domain.MountDisksAtBoot(g.ctx); err != nil {
+			disks = ""
+			printWarning("drives on external disks will be offline until a user logs in: " + err.Error())
+		}
 	}
 	return g.out.done(map[string]string{"job": s.domain.Path(serviceLabel), "data": data, "log": job.Log},
-		"the server starts now and at each %s, as %s, on %s. Its log is %s; 'strake status' shows whether it runs", when, s.user.Username, data, job.Log)
+		"the server starts now and at each %s, as %s, on %s. Its log is %s; 'strake status' shows whether it runs%s", when, s.user.Username, data, job.Log, disks)
 }
 
 // createLog creates the log if it is missing. Only the user may read it, because it contains names of files and users.

@@ -1,6 +1,7 @@
 // Package launchd installs and removes jobs of launchd(8), the service manager of macOS.
 //
-// It owns: their property lists (launchd.plist(5)) and the calls of launchctl(1). It must not know what a job runs.
+// It owns: their property lists (launchd.plist(5)), the calls of launchctl(1), and the setting that gives jobs their
+// disks before a login. It must not know what a job runs.
 // It builds on every system, so that tests on Linux cover it.
 package launchd
 
@@ -76,13 +77,14 @@ type Domain struct {
 	Target    string // as launchctl names it
 	Dir       string // of the property lists
 	Launchctl string // path of the program
+	Defaults  string // path of defaults(1); only System has it
 }
 
 const launchctl = "/bin/launchctl"
 
 // System returns the domain that starts at boot. Only root may change it.
 func System() Domain {
-	return Domain{Target: "system", Dir: "/Library/LaunchDaemons", Launchctl: launchctl}
+	return Domain{Target: "system", Dir: "/Library/LaunchDaemons", Launchctl: launchctl, Defaults: "/usr/bin/defaults"}
 }
 
 // Login returns the domain that starts when a user logs in at the screen.
@@ -115,6 +117,23 @@ func (d Domain) Install(ctx context.Context, j *Job) error {
 	_ = d.run(ctx, "enable", d.Target+"/"+j.Label) // it may have been disabled; bootstrap reports what matters
 	if err := d.run(ctx, "bootstrap", d.Target, path); err != nil {
 		return errors.Join(err, os.Remove(path))
+	}
+	return nil
+}
+
+// MountDisksAtBoot makes macOS mount external disks at boot and keep them after a logout. By default they are mounted
+// only while a user is logged in at the screen. The setting is for the whole machine, and Remove leaves it. If an
+// administrator has turned it off, it stays off, with fsapi.Precondition. d must be the System domain.
+func (d Domain) MountDisksAtBoot(ctx context.Context) error {
+	const file, key = "/Library/Preferences/SystemConfiguration/autodiskmount", "AutomountDisksWithoutUserLogin"
+	write := []string{"write", file, key, "-bool", "true"}
+	advice := "To turn it on, run: sudo defaults " + strings.Join(write, " ")
+	value, _ := exec.CommandContext(ctx, d.Defaults, "read", file, key).Output() // fails if it is not set
+	if strings.TrimSpace(string(value)) == "0" {
+		return fsapi.Errorf(fsapi.Precondition, "%s is turned off. %s", key, advice)
+	}
+	if err := run(ctx, d.Defaults, write...); err != nil {
+		return fmt.Errorf("%w. %s", err, advice)
 	}
 	return nil
 }
@@ -180,10 +199,14 @@ func (d Domain) pid(ctx context.Context, service string) string {
 }
 
 func (d Domain) run(ctx context.Context, args ...string) error {
-	out, err := exec.CommandContext(ctx, d.Launchctl, args...).CombinedOutput()
+	return run(ctx, d.Launchctl, args...)
+}
+
+func run(ctx context.Context, program string, args ...string) error {
+	out, err := exec.CommandContext(ctx, program, args...).CombinedOutput()
 	if err != nil {
 		line := strings.Join(strings.Fields(string(out)), " ")
-		return fsapi.Errorf(fsapi.Other, "launchctl %s: %s (%w)", strings.Join(args, " "), line, err)
+		return fsapi.Errorf(fsapi.Other, "%s %s: %s (%w)", filepath.Base(program), strings.Join(args, " "), line, err)
 	}
 	return nil
 }

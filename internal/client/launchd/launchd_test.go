@@ -72,3 +72,26 @@ func TestInstallAndRemove(t *testing.T) {
 		t.Errorf("something was left: %v", err)
 	}
 }
+
+func TestMountDisksAtBoot(t *testing.T) {
+	const write = "write /Library/Preferences/SystemConfiguration/autodiskmount AutomountDisksWithoutUserLogin -bool true"
+	for name, c := range map[string]struct {
+		onRead, onWrite string
+		turnedOn        bool
+	}{
+		"not set":    {"exit 1", ":", true},
+		"turned off": {"echo 0", ":", false},
+		"refused":    {"exit 1", "exit 1", false},
+	} {
+		d := Domain{Defaults: filepath.Join(t.TempDir(), "defaults")}
+		script := "#!/bin/sh\nif [ $1 = read ]; then " + c.onRead + "; else " + c.onWrite + `; printf %s "$*" >"$0.args"; fi`
+		if err := os.WriteFile(d.Defaults, []byte(script), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		err := d.MountDisksAtBoot(t.Context())
+		args, _ := os.ReadFile(d.Defaults + ".args")
+		if (string(args) == write) != c.turnedOn || (err == nil) != c.turnedOn || err != nil && !strings.HasSuffix(err.Error(), write) {
+			t.Errorf("%s: ran %q: %v", name, args, err)
+		}
+	}
+}
