@@ -53,7 +53,13 @@ func TestV4Holes(t *testing.T) {
 
 // Linux sends a whole page for a write to a part of it. That needs no more space than was allocated for the part.
 func TestV4AllocateCoversPages(t *testing.T) {
-	const page = 4096
+	for _, page := range []uint64{4 << 10, 16 << 10, 64 << 10} {
+		allocateCoversPages(t, page)
+	}
+}
+
+func allocateCoversPages(t *testing.T, page uint64) {
+	t.Helper()
 	s := newSite(t)
 	c := s.client()
 	for name, was := range map[string]uint64{"empty": 0, "ends in the page": 2*page + 2000, "goes on": 5 * page} {

@@ -102,8 +102,9 @@ func seek(c *compound, a *nfs4.SeekArgs) error {
 // rejects with its own error.
 func clampOffset(n uint64) int64 { return int64(min(n, math.MaxInt64)) }
 
-// clientPage is the page size of most clients, in bytes.
-const clientPage = 4096
+// clientPage is the largest page size of clients, in bytes. NFS does not reveal the real one: it is 4 KiB on x86,
+// 16 KiB on a Raspberry Pi 5, and 64 KiB on some arm64 and POWER servers.
+const clientPage = 64 << 10
 
 // allocate implements ALLOCATE. It rounds the range out to whole pages, without growing the file any further,
 // because a client writes back a whole page even if the application changed only part of it.
