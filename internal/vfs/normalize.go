@@ -11,7 +11,7 @@ import (
 )
 
 // NormalizationXattr holds a volume's Normalization, on its root. So the option goes wherever the files go,
-// and a door on any node can read it.
+// and a door on any node can read it. Unlike other trusted attributes, so can a user's session.
 const NormalizationXattr = "trusted.strake.normalization"
 
 // Normalization says what doors do with names that Unicode can spell in several ways (UAX #15). macOS sends
@@ -69,6 +69,7 @@ func NormalizedName(ctx context.Context, fs FS, dir fsapi.Ino, name string) (str
 		}
 		switch _, err := fs.Lookup(ctx, fsapi.Root, dir, try); fsapi.KindOf(err) {
 		case fsapi.NotExist, fsapi.NameTooLong, fsapi.NotDir:
+		case fsapi.Access: // a user's session hides whether a name outside the user's folders exists
 		default:
 			return try, err
 		}

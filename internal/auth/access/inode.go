@@ -118,6 +118,12 @@ const s3Xattrs = "user.s3."
 
 // Getxattr implements vfs.FS. Attributes in the user namespace count as content, and need the right to read.
 func (v *View) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) ([]byte, error) {
+	if ino == fsapi.RootIno && name == vfs.NormalizationXattr { // the NFS door of a user's mount needs it to find names
+		if _, err := v.grant(); err != nil {
+			return nil, err
+		}
+		return v.fs.Getxattr(ctx, asServer(c), ino, name)
+	}
 	d, path, t, err := v.beginInode(ctx, ino)
 	switch dir := t == fsapi.TypeDirectory; {
 	case err != nil:

@@ -362,3 +362,16 @@ func TestShareEndsLocks(t *testing.T) {
 		})
 	}
 }
+
+// On a Mac, the NFS door normalizes names through the session of a user.
+func TestNormalizationWithoutPrivileges(t *testing.T) {
+	const nfc, nfd = "B\u00e4r", "Ba\u0308r"
+	f := newFamily(t)
+	f.ok(vfs.NormalizeNFC.Set(t.Context(), f.settled()))
+	folder := f.node(f.ann, nfc, fsapi.TypeDirectory, 1001)
+	for name, c := range map[string]access.Credential{"a user": f.annsKey(), "a token for that folder": token("t", folder)} {
+		if got, err := vfs.NormalizedName(t.Context(), f.mountAs(c, nil).FS, f.ann, nfd); got != nfc || err != nil {
+			t.Errorf("%s: the name is %+q: %v", name, got, err)
+		}
+	}
+}
