@@ -2,6 +2,7 @@ package vfs
 
 import (
 	"context"
+	"syscall"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -52,6 +53,10 @@ func SessionFence(ctx context.Context) fsapi.SessionID {
 
 // ErrNotExecuted is the result of FS.CachedResult for a request that is not stored.
 var ErrNotExecuted = fsapi.Errorf(fsapi.Precondition, "the request was not carried out before")
+
+// ErrAway is the error of a soft mount whose server is unreachable. Its kind is fsapi.TimedOut, but it may last for
+// days, so a door passes it to the program instead of having the call repeated.
+var ErrAway = fsapi.Errorf(fsapi.TimedOut, "the server is unreachable: %w", syscall.EHOSTDOWN)
 
 // ErrSessionEnded refuses a change whose SessionFence has ended. The change may have been made before that.
 var ErrSessionEnded = fsapi.Errorf(fsapi.Lost, "the leader has ended this node's session: the client may have gone on at another node")

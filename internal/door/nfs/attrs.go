@@ -62,13 +62,16 @@ func (c *call) applySetattr(t *fsal.Target, args *nfs3.SetattrArgs) error {
 func (c *call) access() {
 	args := nfs3.ReadAccess(&c.r.Args)
 	t, err := c.findReadable(args.Handle)
-	if t != nil && errors.Is(err, fsapi.Access) { // the user may not search a directory above the mount: grant no rights
-		args.Want, err = 0, nil
+	var may fsal.Access
+	if err == nil {
+		may, err = c.fsal.Allowed(t)
+	} else if t != nil && errors.Is(err, fsapi.Access) { // the user may not search a directory above the mount: grant no rights
+		err = nil
 	}
 	c.appendStatus(err)
 	c.appendPostOp(t, t.CurrentAttrs(c))
 	if err == nil {
-		c.r.Results = xdr.AppendUint32(c.r.Results, args.Want&uint32(c.fsal.Allowed(t)))
+		c.r.Results = xdr.AppendUint32(c.r.Results, args.Want&uint32(may))
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/transport/wire/nfs4"
 	"github.com/strakefs/strake/internal/transport/wire/rpcmsg"
 	"github.com/strakefs/strake/internal/transport/wire/xdr"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // call is the state of one NFSv3 call. A procedure decodes r.Args and appends its status and results to
@@ -173,14 +174,17 @@ func (c *call) filehandle(t *fsal.Target, ino fsapi.Ino) []byte {
 // appendStatus appends the nfsstat3 for err, and logs I/O errors and delays.
 func (c *call) appendStatus(err error) {
 	s := fsal.StatusOf(err)
+	away := errors.Is(err, vfs.ErrAway) // the session has logged that once
 	switch {
+	case away && c.r.Procedure != nfs3.ProcWrite && c.r.Procedure != nfs3.ProcCommit: // see "Soft mounts" in doc.go
+		s = nfs3.IO
 	case errors.Is(err, fsal.ErrBadHandle):
 		s = nfs3.BadHandle
 	case c.fsal.OutcomeUnknown(err):
 		s = nfs3.Jukebox
 	}
 	c.retryLater = s == nfs3.Jukebox
-	if s == nfs3.IO || s == nfs3.Jukebox && fsapi.KindOf(err) != fsapi.Interrupted {
+	if !away && (s == nfs3.IO || s == nfs3.Jukebox && fsapi.KindOf(err) != fsapi.Interrupted) {
 		c.d.o.Log.Warn("nfs: a call failed", "client", c.r.Client, "procedure", c.r.Procedure, "err", err)
 	}
 	c.r.Results = xdr.AppendUint32(c.r.Results, uint32(s))

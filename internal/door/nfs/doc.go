@@ -23,6 +23,12 @@
 //   - N5: once a client has retransmitted a call to another node, the original cannot execute after the
 //     client's later calls (package roam).
 //
+// # Soft mounts
+//
+// On macOS, a laptop's session is mounted through NFSv3. A hard mount repeats NFS3ERR_JUKEBOX without limit, so
+// vfs.ErrAway becomes NFS3ERR_IO. Only WRITE and COMMIT are delayed, because an error would make the kernel discard
+// data that it has accepted from a program. ACCESS refuses to let programs open further files for writing.
+//
 // # Permissions
 //
 // With AUTH_SYS the client asserts the user's identity, and the exports say which clients are trusted. File

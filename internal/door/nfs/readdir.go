@@ -87,7 +87,10 @@ func (c *call) appendEntry(t *fsal.Target, e *fsapi.Dirent, plus bool) {
 	}
 	b := xdr.AppendUint64(xdr.AppendBool(c.r.Results, true), fileIDOf(e))
 	c.r.Results = xdr.AppendUint64(xdr.AppendOpaque(b, e.Name), e.Cookie)
-	if plus {
+	if plus && e.Attr.Ino == 0 { // the attributes are unknown, as in an offline folder: the client sends LOOKUP
+		c.appendPostOp(t, nil)
+		c.r.Results = xdr.AppendBool(c.r.Results, false)
+	} else if plus {
 		c.appendPostOp(t, &e.Attr)
 		c.r.Results = xdr.AppendOpaque(xdr.AppendBool(c.r.Results, true), c.filehandle(t, e.Ino))
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
-	"github.com/strakefs/strake/internal/vfs/remote"
 )
 
 // cache holds the folders that are marked for offline use, and the listings of their ancestors. Each listing
@@ -121,7 +120,7 @@ func (c *cache) listing(ino fsapi.Ino) *listing {
 	return c.listings[ino]
 }
 
-// lookup serves vfs.FS.Lookup from the cache. It returns remote.ErrAway if the directory is not cached or the
+// lookup serves vfs.FS.Lookup from the cache. It returns vfs.ErrAway if the directory is not cached or the
 // name is known to be stale.
 func (c *cache) lookup(dir fsapi.Ino, name string) (fsapi.Attr, error) {
 	c.mu.Lock()
@@ -129,7 +128,7 @@ func (c *cache) lookup(dir fsapi.Ino, name string) (fsapi.Attr, error) {
 	_, moved := c.moved[vfs.HardLink{Dir: dir, Name: name}]
 	c.mu.Unlock()
 	if l == nil || moved {
-		return fsapi.Attr{}, remote.ErrAway
+		return fsapi.Attr{}, vfs.ErrAway
 	}
 	n := l.find(name)
 	if ino, ok := map[string]fsapi.Ino{".": l.Ino, "..": l.Parent}[name]; ok {

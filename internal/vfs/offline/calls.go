@@ -7,10 +7,9 @@ import (
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
-	"github.com/strakefs/strake/internal/vfs/remote"
 )
 
-func unreachable(err error) bool { return err != nil && errors.Is(err, remote.ErrAway) }
+func unreachable(err error) bool { return err != nil && errors.Is(err, vfs.ErrAway) }
 
 // Calls on the mount point fall back to the cache if the server takes longer than promptTimeout, and then skip
 // the server for slowPeriod. Otherwise 'ls -l ~' would hang: it makes several such calls, and detecting a lost
@@ -20,19 +19,19 @@ const (
 	slowPeriod    = 2 * time.Second
 )
 
-// callWithTimeout makes a call on the mount point, and returns remote.ErrAway if the server of a soft mount is slow.
+// callWithTimeout makes a call on the mount point, and returns vfs.ErrAway if the server of a soft mount is slow.
 func callWithTimeout[T any](ctx context.Context, fs *FS, call func(context.Context) (T, error)) (v T, err error) {
 	if !fs.soft {
 		return call(ctx)
 	}
 	if time.Now().UnixNano() < fs.slowUntil.Load() {
-		return v, remote.ErrAway
+		return v, vfs.ErrAway
 	}
 	soon, cancel := context.WithTimeout(ctx, promptTimeout)
 	defer cancel()
 	if v, err = call(soon); err != nil && soon.Err() != nil && ctx.Err() == nil {
 		fs.slowUntil.Store(time.Now().Add(slowPeriod).UnixNano())
-		return v, remote.ErrAway
+		return v, vfs.ErrAway
 	}
 	return v, err
 }
@@ -88,6 +87,23 @@ func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 	return a, err
 }
 
+// Access implements vfs.FS. Only the server knows the user's groups and policies, so offline it allows what the mode
+// allows to anybody. That reveals nothing, since the cache holds only what the user could read. It returns
+// vfs.ErrAway for writing to a file.
+func (fs *FS) Access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uint32) error {
+	_, err := callInode(ctx, fs, ino, func(ctx context.Context) (struct{}, error) {
+		return struct{}{}, fs.session.Access(ctx, c, ino, want)
+	})
+	n := fs.cached(err, ino)
+	if n == nil || want&mayWrite != 0 && n.Attr.Type == fsapi.TypeRegular {
+		return err
+	}
+	if mode := n.Attr.Mode; (mode>>6|mode>>3|mode)&want != want {
+		return fsapi.Errorf(fsapi.Access, "inode %d had mode %#o when it was cached", ino, mode)
+	}
+	return nil
+}
+
 // Readlink implements vfs.FS.
 func (fs *FS) Readlink(ctx context.Context, ino fsapi.Ino) (string, error) {
 	target, err := fs.session.Readlink(ctx, ino)
@@ -97,7 +113,7 @@ func (fs *FS) Readlink(ctx context.Context, ino fsapi.Ino) (string, error) {
 	return target, err
 }
 
-// The access ACL is the only extended attribute in the cache. The kernel needs it to check permissions.
+// The access ACL is the only extended attribute that is cached for each file. The kernel needs it to check permissions.
 const (
 	accessACL  = "system.posix_acl_access"
 	defaultACL = "system.posix_acl_default"
@@ -111,10 +127,16 @@ func errNoXattrs() error {
 func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) ([]byte, error) {
 	if name != accessACL && name != defaultACL && !isSecurityLabel(name) { // a program asked explicitly, so wait for the server
 		v, err := fs.session.Getxattr(ctx, c, ino, name)
-		if fs.cached(err, ino) != nil {
+		switch n := fs.cached(err, ino); {
+		case n == nil:
+			return v, err
+		case name != vfs.NormalizationXattr:
 			return nil, errNoXattrs()
+		case n.Normalization == "":
+			return nil, fsapi.Errorf(fsapi.NoAttr, "inode %d has no %s", ino, name)
+		default:
+			return []byte(n.Normalization), nil
 		}
-		return v, err
 	}
 	v, err := callInode(ctx, fs, ino, func(ctx context.Context) ([]byte, error) { return fs.session.Getxattr(ctx, c, ino, name) })
 	switch n := fs.cached(err, ino); {
@@ -157,7 +179,7 @@ func (fs *FS) openDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Di
 	d, err := fs.session.OpenDir(ctx, c, ino)
 	if unreachable(err) {
 		if l := fs.cache.listing(ino); l != nil {
-			return l, nil
+			return cachedDir{l, fs.session, c}, nil
 		}
 	}
 	return d, err

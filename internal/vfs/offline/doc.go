@@ -8,7 +8,7 @@
 //     sends them as usual. Otherwise they are replayed from the spool: in place if the server still has the version that
 //     they were made against (vfs.Lineage) and no lock was lost, and into a conflict copy if not.
 //   - The cache of a soft mount (remote.Options.Soft) holds the listings and files of the folders that are marked for
-//     offline use. It serves only calls that the session has failed with remote.ErrAway, so it weakens no guarantee of a
+//     offline use. It serves only calls that the session has failed with vfs.ErrAway, so it weakens no guarantee of a
 //     connected mount.
 //
 // No change is accepted while the server is unreachable, and fsync succeeds only when the server has the data.

@@ -131,6 +131,9 @@ func (p *pass) run() {
 		if a, err := p.fs.Getattr(p.ctx, fsapi.RootIno); err == nil {
 			root.Attr = a
 		}
+		if form, err := p.fs.Getxattr(p.ctx, fsapi.Root, fsapi.RootIno, vfs.NormalizationXattr); err == nil || errors.Is(err, fsapi.NoAttr) {
+			root.Normalization = vfs.Normalization(form)
+		}
 	}
 	p.visit(fsapi.RootIno, fsapi.RootIno, "/", p.marked("/", nil))
 	for i := range p.states {
@@ -146,13 +149,14 @@ func (p *pass) run() {
 	p.saveMoved()
 	space, err := p.fs.Statfs(p.ctx, fsapi.RootIno)
 	p.mu.Lock()
+	formChanged := p.top.Root.Normalization != root.Normalization
 	p.top.Root = *root
 	if err == nil && !p.incomplete {
 		p.top.StatFS, p.top.Refreshed = space, time.Now()
 	}
 	now := p.top
 	p.mu.Unlock()
-	if p.allStale && !p.incomplete {
+	if p.allStale && !p.incomplete || formChanged {
 		_ = saveRecord(p.path(topName), &now) // on failure a mount that starts offline shows older values
 	}
 }
@@ -249,7 +253,7 @@ func (p *pass) list(ino, parent fsapi.Ino, old *listing) (*listing, error) {
 	err = d.Read(p.ctx, 0, true, func(e fsapi.Dirent) bool {
 		if e.Name != "." && e.Name != ".." && e.Attr.Ino != 0 && e.Ino < fsapi.FirstVirtualIno {
 			p.observe(&e.Attr)
-			l.Entries = append(l.Entries, &node{Name: e.Name, Attr: e.Attr})
+			l.Entries = append(l.Entries, &node{Name: e.Name, Attr: e.Attr, Cookie: e.Cookie})
 		}
 		return p.keptNodes+len(l.Entries) <= maxNodes
 	})
@@ -262,7 +266,7 @@ func (p *pass) list(ino, parent fsapi.Ino, old *listing) (*listing, error) {
 	slices.SortFunc(l.Entries, func(a, b *node) int { return strings.Compare(a.Name, b.Name) })
 	for i, n := range l.Entries {
 		if was := old.find(n.Name); was != nil && was.Attr.Ino == n.Attr.Ino && was.Attr.Change == n.Attr.Change &&
-			was.Attr.Ctime.Equal(n.Attr.Ctime) && vfs.SameContent(&was.Attr, &n.Attr) {
+			was.Cookie == n.Cookie && was.Attr.Ctime.Equal(n.Attr.Ctime) && vfs.SameContent(&was.Attr, &n.Attr) {
 			l.Entries[i] = was
 			continue
 		}
@@ -278,8 +282,8 @@ func (p *pass) list(ino, parent fsapi.Ino, old *listing) (*listing, error) {
 	return l, nil
 }
 
-// mayRead is R_OK of access(2).
-const mayRead = 4
+// R_OK and W_OK of access(2).
+const mayRead, mayWrite = 4, 2
 
 // keepFile caches the content of a file. was is the node that had its name before, or nil.
 func (p *pass) keepFile(n, was *node, at string, folder *api.OfflineFolder) {

@@ -331,7 +331,7 @@ func TestUnsentRandomWrites(t *testing.T) {
 					}
 				}
 				l.leave()
-				if err := f.Sync(t.Context(), false); !errors.Is(err, remote.ErrAway) {
+				if err := f.Sync(t.Context(), false); !errors.Is(err, vfs.ErrAway) {
 					t.Errorf("fsync while away: %v", err)
 				}
 				l.ok(f.Close())
@@ -416,7 +416,7 @@ func TestFailedChangeIsNotSentLater(t *testing.T) {
 				l.ok(err)
 				<-l.Refresh()
 				l.muffle.Store(true)
-				if err := change(l, a.Ino); !errors.Is(err, remote.ErrAway) {
+				if err := change(l, a.Ino); !errors.Is(err, vfs.ErrAway) {
 					t.Fatalf("the change: %v", err)
 				}
 				l.comeHome()
@@ -475,7 +475,7 @@ func (l *laptop) reads(at, want string) {
 
 func (l *laptop) isAway(at string) {
 	l.Helper()
-	if got, err := l.cat(l.FS, at); !errors.Is(err, remote.ErrAway) {
+	if got, err := l.cat(l.FS, at); !errors.Is(err, vfs.ErrAway) {
 		l.Errorf("%s has %.20q: %v", at, got, err)
 	}
 }
@@ -511,7 +511,7 @@ func TestOfflineFolders(t *testing.T) {
 		l.ok(err)
 		l.save(l.FS, "/home/docs/own", "saved at the door")
 		l.leave()
-		if text, err := l.cat(l.FS, "/home/docs/own"); text == "old" || err != nil && !errors.Is(err, remote.ErrAway) {
+		if text, err := l.cat(l.FS, "/home/docs/own"); text == "old" || err != nil && !errors.Is(err, vfs.ErrAway) {
 			t.Errorf("a file that was just saved has %q: %v", text, err)
 		}
 		tail := make([]byte, 20)
@@ -530,7 +530,7 @@ func TestOfflineFolders(t *testing.T) {
 			if got := strings.Join(l.names(l.FS, docs), " "); !strings.HasSuffix(got, "empty large link made own sub") || strings.Contains(got, "gone") {
 				t.Errorf("the listing: %s", got)
 			}
-			if _, err := l.open(l.FS, "/home/docs/made", vfs.OpenWrite); !errors.Is(err, remote.ErrAway) {
+			if _, err := l.open(l.FS, "/home/docs/made", vfs.OpenWrite); !errors.Is(err, vfs.ErrAway) {
 				t.Errorf("an open for writing: %v", err)
 			}
 			if s, err := l.Statfs(ctx, fsapi.RootIno); err != nil || s.Total == 0 {
@@ -581,5 +581,47 @@ func TestConflictCopyIsNoBlend(t *testing.T) {
 		}
 		l.comeHome()
 		l.has(want)
+	}
+}
+
+// An NFS client opens a directory again for each part of a listing, and its door keeps the root open.
+func TestDirectoryAcrossAnOutage(t *testing.T) {
+	l, ctx := newLaptop(t), t.Context()
+	for _, name := range []string{"/d", "/c", "/b", "/a"} {
+		l.save(l.settled(), name, name)
+	}
+	l.mark(1<<20, "/")
+	names, cookie := "", uint64(vfs.AfterDots)
+	readOne := func() vfs.Dir {
+		d, err := l.OpenDir(ctx, fsapi.Root, fsapi.RootIno)
+		l.ok(err)
+		l.ok(d.Read(ctx, cookie, false, func(e fsapi.Dirent) bool { names, cookie = names+e.Name, e.Cookie; return false }))
+		return d
+	}
+	l.ok(readOne().Close())
+	l.leave()
+	cached := readOne()
+	l.comeHome()
+	l.ok(readOne().Close())
+	if names != "abc" {
+		t.Errorf("the listing begins with %q", names)
+	}
+	l.ok(cached.Sync(ctx))
+	l.ok(cached.Close())
+}
+
+func TestNormalizationAfterAnOfflineStart(t *testing.T) {
+	const nfc, nfd = "B\u00e4r", "Ba\u0308r"
+	for form, want := range map[vfs.Normalization]string{vfs.NormalizeNFC: nfc, vfs.NormalizeNone: nfd} {
+		l := newLaptop(t)
+		l.ok(form.Set(t.Context(), l.settled()))
+		l.save(l.settled(), "/"+nfc, "bear")
+		l.mark(1<<20, "/")
+		l.leave()
+		l.shutDown()
+		l.boot()
+		if got, err := vfs.NormalizedName(t.Context(), l.FS, fsapi.RootIno, nfd); got != want || err != nil {
+			t.Errorf("%s: the name is %+q, want %+q: %v", form, got, want, err)
+		}
 	}
 }

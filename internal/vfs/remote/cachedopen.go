@@ -160,7 +160,7 @@ func (o *cachedOpen) promote(ctx context.Context) (vfs.File, error) {
 	case o.opening <- struct{}{}:
 		defer func() { <-o.opening }()
 	case <-o.fs.Presence.awayFor(ctx):
-		return nil, ErrAway
+		return nil, vfs.ErrAway
 	case <-ctx.Done():
 		return nil, contextError(ctx)
 	}

@@ -288,7 +288,7 @@ func (o *onceCall) resolve(ctx context.Context) error {
 			o.lossesAtSend, o.absences = o.fs.locksLost(), o.fs.Presence.absences.Load()
 		case (mutatingOps[o.op] || o.op == message.OpOpen) && o.absences != o.fs.Presence.absences.Load(): // days may have passed since its caller saw it fail
 			o.unresolved = false
-			return ErrAway
+			return vfs.ErrAway
 		case l.epoch != o.epoch && o.fs.Unsaved.spooled() && o.isRepeatable():
 			o.req.Header().IsRetransmit = false
 		case l.epoch != o.epoch:

@@ -555,7 +555,7 @@ func (fs *FS) awaitCloses(ctx context.Context) error {
 		select {
 		case <-sent:
 		case <-fs.Presence.awayFor(ctx):
-			return ErrAway
+			return vfs.ErrAway
 		case <-ctx.Done():
 			return ctx.Err()
 		}

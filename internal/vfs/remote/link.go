@@ -252,7 +252,7 @@ func (fs *FS) waitOrPoll(ctx context.Context, changed <-chan struct{}) error {
 	select {
 	case <-changed:
 	case <-fs.Presence.awayFor(ctx):
-		return ErrAway
+		return vfs.ErrAway
 	case <-fs.o.Clock.After(maxBackoff): // to check the calling process again
 	case <-fs.ctx.Done():
 		return fsapi.Errorf(fsapi.Closed, "the volume is closed")

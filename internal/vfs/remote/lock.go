@@ -298,7 +298,7 @@ func (i *inode) awaitInterrupted(ctx context.Context, l vfs.Lock) error {
 		select {
 		case <-resolved:
 		case <-i.fs.Presence.awayFor(ctx):
-			return ErrAway
+			return vfs.ErrAway
 		case <-ctx.Done():
 			return fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "wait for a lock")
 		}

@@ -50,7 +50,7 @@ type Options struct {
 	// NoTimeout, where set, reports whether a call is exempt from Timeout.
 	NoTimeout func(context.Context) bool
 	// Soft, unless it is 0, is how long after the loss of the connection the FS goes away: until it has connected again,
-	// calls fail at once with ErrAway. A change that failed so may have been made, and is not sent again.
+	// calls fail at once with vfs.ErrAway. A change that failed so may have been made, and is not sent again.
 	Soft time.Duration
 	// Spool takes the changes that the session cannot deliver. If it is nil, Flush makes a file durable, and the unsynced
 	// changes of other files are lost with the session.

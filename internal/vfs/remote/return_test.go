@@ -346,7 +346,7 @@ func TestOpenFileDoesNotGoBack(t *testing.T) {
 	l.comeHome()
 	l.save(l.FS, "/f", "new")
 	l.leave()
-	if _, err := f.ReadAt(t.Context(), buf, 0); string(buf) != "new" && !errors.Is(err, remote.ErrAway) {
+	if _, err := f.ReadAt(t.Context(), buf, 0); string(buf) != "new" && !errors.Is(err, vfs.ErrAway) {
 		t.Errorf("it reads %q: %v", buf, err)
 	}
 	l.ok(f.Close())

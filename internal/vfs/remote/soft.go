@@ -3,22 +3,17 @@ package remote
 import (
 	"context"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/chans"
-	"github.com/strakefs/strake/internal/core/fsapi"
 )
-
-// ErrAway is the error of a soft mount (Options.Soft) whose server is unreachable. Its kind is fsapi.TimedOut.
-var ErrAway = fsapi.Errorf(fsapi.TimedOut, "the server is unreachable: %w", syscall.EHOSTDOWN)
 
 // Presence tells whether an FS reaches its server. Safe for concurrent use.
 type Presence struct {
 	fs       *FS
 	absences atomic.Uint64 // counts the returns of an FS that was away
 
-	away        chan struct{} // closed while calls fail with ErrAway; guarded by FS.mu
+	away        chan struct{} // closed while calls fail with vfs.ErrAway; guarded by FS.mu
 	connections uint64        // counts links; guarded by FS.mu
 }
 
@@ -32,7 +27,7 @@ func (p *Presence) Connections() uint64 {
 	return p.connections
 }
 
-// Away reports whether calls fail with ErrAway at present.
+// Away reports whether calls fail with vfs.ErrAway at present.
 func (p *Presence) Away() bool {
 	p.fs.mu.Lock()
 	defer p.fs.mu.Unlock()

@@ -185,7 +185,10 @@ func access(c *compound, a *nfs4.AccessArgs) error {
 	known := uint32(2*fsal.AccessExecute - 1)  // all bits up to ACCESS4_EXECUTE
 	may := fsal.AccessRead | fsal.AccessLookup // for pseudo directories and volume links
 	if t := c.current.Target; t != nil {
-		may = c.call.Allowed(t)
+		var err error
+		if may, err = c.call.Allowed(t); err != nil {
+			return err
+		}
 	}
 	allowed := uint32(may)
 	if c.args.Minor >= 2 {

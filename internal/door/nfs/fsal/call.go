@@ -2,11 +2,13 @@ package fsal
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/export"
 	"github.com/strakefs/strake/internal/transport/oncrpc"
+	"github.com/strakefs/strake/internal/transport/wire/nfs3"
 	"github.com/strakefs/strake/internal/transport/wire/rpcmsg"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -228,27 +230,28 @@ const (
 	AccessExecute
 )
 
-// Allowed returns the user's ACCESS rights to t.
-func (c *Call) Allowed(t *Target) (may Access) {
-	dir := t.Attrs.Type == fsapi.TypeDirectory
-	can := func(want uint32) bool { return t.FS.Access(c, t.Cred, t.Ino, want) == nil }
-	if can(4) {
-		may |= AccessRead
+// Allowed returns the user's ACCESS rights to t. It fails if the volume cannot answer, because Linux caches a refusal
+// until the file changes.
+func (c *Call) Allowed(t *Target) (may Access, err error) {
+	const read, write, execute = 4, 2, 1 // of access(2)
+	rights := [...]Access{read: AccessRead, write: AccessModify | AccessExtend, execute: AccessExecute}
+	if t.Attrs.Type == fsapi.TypeDirectory {
+		rights[write], rights[execute] = rights[write]|AccessDelete, AccessLookup
 	}
-	if can(1) {
-		if dir {
-			may |= AccessLookup
-		} else {
-			may |= AccessExecute
+	for _, want := range [...]uint32{read, execute, write} {
+		if want == write && t.Writable() != nil {
+			continue
+		}
+		err := t.FS.Access(c, t.Cred, t.Ino, want)
+		switch status := StatusOf(err); {
+		case err == nil:
+			may |= rights[want]
+		case want == write && errors.Is(err, vfs.ErrAway): // an offline file; macOS asks again after a refusal
+		case status == nfs3.Jukebox || status == nfs3.IO:
+			return 0, err
 		}
 	}
-	if t.Writable() == nil && can(2) {
-		may |= AccessModify | AccessExtend
-		if dir {
-			may |= AccessDelete
-		}
-	}
-	return may
+	return may, nil
 }
 
 // AfterDots is the cookie of "..", the second entry of every directory.
