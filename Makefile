@@ -47,7 +47,7 @@ bench: build ## compare with a loopback mount of the same disk
 	@tools/needs acceptance
 	$(GO) run ./bench
 
-nightly: build ## what is too long for CI: race-built servers, a rolling upgrade, new model seeds, chaos, real buckets; needs root
+nightly: build ## what is too long for CI: race-built servers, a rolling upgrade, new model seeds, chaos, real buckets, arm64; needs root
 	@tools/needs deploy
 	@tools/needs test
 	@tools/test nightly

@@ -14,6 +14,27 @@ jobs:
     with:
       command: .ci/run
 
+  # Build, mount and copy a tree on Apple silicon, and on Linux for arm64.
+  smoke:
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [macos-15, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: go.mod
+      - run: sudo tools/needs run
+        if: runner.os == 'Linux'
+      - run: make build
+      - run: tools/smoke
+      - run: go test ./internal/core/host
+
   # The action of this repository, on a real runner.
   action:
     runs-on: ubuntu-24.04
