@@ -28,7 +28,7 @@ type volumeCreateCmd struct {
 	Name        string   `arg:"" help:"Name of the volume."`
 	Cipher      *string  `help:"aes-256-gcm, xchacha20-poly1305, none, or auto for the faster cipher on the server (default: the setting volume.cipher)." enum:"auto,aes-256-gcm,xchacha20-poly1305,none" placeholder:"NAME"`
 	Hash        string   `help:"Hash that identifies duplicate data; auto is the faster one on the server (default: the setting volume.hash)." placeholder:"auto|blake3|sha256"`
-	Policy      string   `help:"Policy, such as 'copies=hot:2 compression=zstd-3'. Keys that it omits come from the setting volume.policy."`
+	Policy      string   `help:"Policy, such as 'copies=hot:2 compression=zstd-3'."`
 	QuotaBytes  sizeFlag `help:"Maximum bytes the volume may hold (0: no limit)." placeholder:"SIZE"`
 	QuotaInodes int64    `help:"Maximum inodes the volume may hold (0: no limit)." placeholder:"N"`
 	Group       *uint32  `group:"In a cluster:" help:"Metadata group for the volume, 0 for the first one (default: the least loaded one)." placeholder:"N"`

@@ -90,7 +90,7 @@ type VolumesReq struct {
 }
 
 // VolumeCreate creates a volume. Cipher is auto, aes-256-gcm, xchacha20-poly1305 or none, and Policy is a storage
-// policy as in `strake policy`. They default to the server's volume.cipher and volume.policy.
+// policy as in `strake policy`. Cipher defaults to the server's volume.cipher.
 // Group is the metadata group, by default the reachable one with the fewest volumes.
 type VolumeCreate struct {
 	Group       *uint32 `json:"group,omitempty"`

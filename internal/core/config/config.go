@@ -145,7 +145,7 @@ const AutoCipher = "auto"
 // Volume is [volume].
 type Volume struct {
 	Name   string `toml:"name" doc:"Name of the first volume, which commands and the mount use by default."`
-	Policy string `toml:"policy" doc:"Policy of new volumes, such as 'compression=zstd-3 trash=7d'. See docs/guides/policies.md."`
+	Policy string `toml:"policy" doc:"Policy with which the first volume is created, such as 'compression=zstd-3 trash=7d'. For later volumes use 'strake volume create --policy'. See docs/guides/policies.md."`
 	Cipher string `toml:"cipher" doc:"Cipher of new volumes: aes-256-gcm, xchacha20-poly1305, none, or auto for the faster of the first two on this processor. A volume keeps its cipher."`
 	Hash   string `toml:"hash" doc:"Hash that identifies duplicate data: blake3, sha256, or auto for the faster one on this processor. A volume keeps its hash."`
 }

@@ -43,27 +43,25 @@ func (h *Volumes) noteExplicit(ctx context.Context, id uint32, asked string) err
 	return h.meta.PutSetting(ctx, explicitSetting(id), []byte("{}"))
 }
 
-// withDefaultPolicy completes the policy of a new volume from volume.policy. If asked names no copies, it gets those of
-// the default volume with failover, and two rather than one in an automatic cluster.
-func (h *Volumes) withDefaultPolicy(ctx context.Context, asked string) (string, error) {
+// withDefaultCopies adds copies to the policy of a new volume that names none: with failover those of the default
+// volume, and in an automatic cluster two rather than one.
+func (h *Volumes) withDefaultCopies(ctx context.Context, asked string) (string, error) {
 	change, err := policy.ParseChange(asked)
-	if err != nil {
-		return "", err
-	}
-	configured, err := policy.Parse(h.config.Volume.Policy)
 	if err != nil {
 		return "", err
 	}
 	p := change.Apply(policy.Policy{})
 	if len(p.Copies) > 0 {
-		return p.Or(configured).String(), nil
+		return asked, nil
 	}
 	if h.failover {
 		p = p.Or(h.volumes.DefaultCopies(ctx))
 	}
-	p = p.Or(configured)
 	if tier := singleReplica(p.Or(h.drives.Defaults()).String()); tier != "" && h.nodes.Auto.TwoCopies(tier) {
 		p.Copies = []policy.Copy{{Tier: tier, Replicas: 2}}
+	}
+	if len(p.Copies) == 0 {
+		return asked, nil
 	}
 	return p.String(), nil
 }

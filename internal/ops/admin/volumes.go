@@ -139,7 +139,7 @@ func (h *Volumes) createVolume(ctx context.Context, req api.VolumeCreate) (api.V
 	h.policyMu.RLock()
 	defer h.policyMu.RUnlock()
 	asked := req.Policy
-	if req.Policy, err = h.withDefaultPolicy(ctx, asked); err != nil {
+	if req.Policy, err = h.withDefaultCopies(ctx, asked); err != nil {
 		return api.Volume{}, fsapi.InField("policy", err)
 	}
 	group, err := h.routes.Choose(ctx, req.Group)
