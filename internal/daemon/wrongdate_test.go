@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/host"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/volumes"
@@ -45,6 +46,7 @@ func (d *datedStore) restart(ahead time.Duration) {
 	}
 	d.date.SetOffset(ahead)
 	d.s = newStack(nil, d.cfg, slog.New(slog.DiscardHandler), nil)
+	d.s.store.Machine.Uptime = host.Uptime // each start is a boot
 	d.s.store.Clock = clocktest.WithTimers(&d.date, func(wait time.Duration) <-chan time.Time {
 		if wait == time.Minute {
 			d.passes.Add(1)

@@ -193,6 +193,8 @@ func (n *Store) OpenMeta(ctx context.Context, mode datadir.Mode) (err error) {
 	o := meta.Options{Clock: n.Clock, Uptime: host.Uptime, CheckDiskSpace: n.Space.MetaFull, DefaultVolume: n.Config.Volume.Name, Grace: n.Config.GC.Grace}
 	if n.Machine.Uptime != nil {
 		o.Uptime = n.Machine.Uptime
+	} else {
+		o.Boot = host.BootID()
 	}
 	o.DriveLeaving = func(rec meta.DriveRecord) bool {
 		return drives.WantedState(rec).Leaving() || n.Drives != nil && n.Drives.Set.Withheld(rec.ID) // see Manager.Bar
@@ -496,7 +498,7 @@ func (n *Store) Close(ctx context.Context) error {
 			n.Upkeep.UploadHeld(ctx)
 		}
 		if n.o.Leader == nil && n.Follower == nil && !n.Drives.Guard.ReadOnly() {
-			errs = append(errs, meta.SaveDateCorrection(ctx, n.Meta))
+			errs = append(errs, meta.SaveDateCorrection(ctx, n.Meta, 0))
 		}
 		n.stop()
 		n.background.Wait()

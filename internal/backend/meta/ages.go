@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"bytes"
 	"context"
 	"math"
 	"sync/atomic"
@@ -13,6 +14,8 @@ import (
 const (
 	// ageClockSetting holds the state of the store's age.Clock.
 	ageClockSetting = "age-clock"
+	// ageHistorySetting holds its corrections of the date.
+	ageHistorySetting = "age-history"
 	// retentionClockSetting holds the time of the last SetRetention. It is the only clock that formats before 14 have.
 	retentionClockSetting = "retention-clock"
 )
@@ -32,15 +35,16 @@ func AcceptDate(ctx context.Context, s *Store) error {
 }
 
 // SaveDateCorrection durably stores the age clock if the date has jumped forward since the last call. Call it regularly:
-// after a restart, a jump that no transaction has followed would look like downtime. Safe for concurrent use.
-func SaveDateCorrection(ctx context.Context, s *Store) error {
-	epoch := s.Ages().Epoch
-	if epoch == s.savedEpoch.Load() {
+// after a reboot, a jump that no transaction has followed would look like downtime. Once there has been a jump, it also
+// stores the clock every interval, because running time ends the extensions of locks. Safe for concurrent use.
+func SaveDateCorrection(ctx context.Context, s *Store, interval time.Duration) error {
+	now, saved := s.Ages(), s.savedAges.Load()
+	if now.Epoch == 0 || now.Epoch == saved.Epoch && now.Ran-saved.Ran < interval {
 		return nil
 	}
 	err := s.update(ctx, kv.UpdateOptions{Sync: true}, func(w kv.Tx) error { return putAges(w, s.ages) })
 	if err == nil {
-		s.savedEpoch.Store(epoch)
+		s.savedAges.Store(&now)
 	}
 	return err
 }
@@ -56,7 +60,7 @@ func encodePeriod(p age.Period) []byte {
 // decodePeriod returns the zero period for an empty or malformed value. The lock then ends at its stored date.
 func decodePeriod(v []byte) age.Period {
 	d := decoder{b: v}
-	p := age.Period{Epoch: d.uint(), Ends: time.Duration(d.atMost(math.MaxInt64)), Lag: time.Duration(d.atMost(math.MaxInt64))}
+	p := age.Period{Epoch: d.uint(), Ends: time.Duration(d.atMost(math.MaxInt64)), Lag: time.Duration(d.uint())}
 	if !d.done() {
 		return age.Period{}
 	}
@@ -65,7 +69,7 @@ func decodePeriod(v []byte) age.Period {
 
 // startAges continues the stored clock.
 func (s *Store) startAges(r kv.Reader, opts *Options) error {
-	o := age.Options{Clock: s.clock, Uptime: opts.Uptime, Stepped: opts.Stepped}
+	o := age.Options{Clock: s.clock, Uptime: opts.Uptime, Boot: opts.Boot, Stepped: opts.Stepped}
 	v, _, err := r.Get(namedKey(tabSetting, retentionClockSetting))
 	if err != nil {
 		return err
@@ -77,15 +81,24 @@ func (s *Store) startAges(r kv.Reader, opts *Options) error {
 	if o.Stored, _, err = r.Get(namedKey(tabSetting, ageClockSetting)); err != nil {
 		return err
 	}
+	o.Stored = bytes.Clone(o.Stored)
+	if o.History, _, err = r.Get(namedKey(tabSetting, ageHistorySetting)); err != nil {
+		return err
+	}
 	s.ages = age.New(o)
-	s.savedEpoch.Store(s.Ages().Epoch) // the next start would derive it again
+	s.savedAges.Store(&age.Reading{}) // New may have found a correction
 	return nil
 }
 
 func putAges(w kv.Tx, c *age.Clock) error {
 	state, err := c.Encode()
-	if err == nil {
-		w.Put(namedKey(tabSetting, ageClockSetting), state)
+	if err != nil {
+		return err
+	}
+	w.Put(namedKey(tabSetting, ageClockSetting), state)
+	history, err := c.EncodeHistory()
+	if history != nil {
+		w.Put(namedKey(tabSetting, ageHistorySetting), history)
 	}
 	return err
 }

@@ -19,6 +19,9 @@ import (
 // maxRetainedNames limits RetainedLoss.Names.
 const maxRetainedNames = 1000
 
+// endRounding is how far two readings of the age clock can differ on the end of one lock.
+const endRounding = time.Second
+
 // RetainedLoss lists the protected data that a rollback would lose: retained files and locked snapshots that are
 // missing, different, at another path or less protected in the older state.
 type RetainedLoss struct {
@@ -53,14 +56,16 @@ func RetainedLostByRestore(ctx context.Context, present, older kv.Engine) (loss 
 		if err := s.startAges(now, &Options{}); err != nil {
 			return err
 		}
-		was.ages = s.ages
 		return older.View(ctx, func(then kv.Reader) error {
+			if err := was.startAges(then, &Options{}); err != nil {
+				return err
+			}
 			return scanVolumes(now, func(rec volumeRecord) (bool, error) {
 				if rec.Deleting {
 					return true, nil
 				}
 				err := s.compareRetained(ctx, now, &rec, &loss, func() (*Tx, error) { return was.newReadTx(rec.ID, then), nil })
-				return true, cmp.Or(err, s.compareLockedSnapshots(now, then, &rec, &loss))
+				return true, cmp.Or(err, s.compareLockedSnapshots(now, then, was.Ages(), &rec, &loss))
 			})
 		})
 	})
@@ -112,18 +117,18 @@ func (s *Store) compareRetained(ctx context.Context, r kv.Reader, rec *volumeRec
 }
 
 // compareLockedSnapshots adds the locked snapshots that the older state lacks or unlocks earlier.
-func (s *Store) compareLockedSnapshots(now, then kv.Reader, rec *volumeRecord, loss *RetainedLoss) error {
+func (s *Store) compareLockedSnapshots(now, then kv.Reader, olderDate age.Reading, rec *volumeRecord, loss *RetainedLoss) error {
 	date := s.Ages()
 	all, err := readSnapshots(now, rec.ID, date)
 	if err != nil {
 		return err
 	}
-	older, err := readSnapshots(then, rec.ID, date)
+	older, err := readSnapshots(then, rec.ID, olderDate)
 	if err != nil && !errors.Is(err, fsapi.NotExist) {
 		return err
 	}
 	for _, snap := range all {
-		same := func(o Snapshot) bool { return o.ID == snap.ID && !o.Until.Before(snap.Until) }
+		same := func(o Snapshot) bool { return o.ID == snap.ID && snap.Until.Sub(o.Until) <= endRounding }
 		if date.Earliest().Before(snap.Until) && !slices.ContainsFunc(older, same) {
 			loss.add("/.strake/snapshots/"+snap.Name, rec.Name, "kept until "+snap.Until.UTC().Format(time.RFC3339))
 		}
@@ -136,6 +141,7 @@ type retainedFile struct {
 	attr  fsapi.Attr
 	paths []string // at least one
 	lock  fileLock
+	end   time.Time // by the age clock of its own metadata; zero in a snapshot, which has no periods
 }
 
 // readRetained returns nil if tx is nil or the inode has no name in it.
@@ -154,7 +160,9 @@ func readRetained(tx *Tx, ino fsapi.Ino) (*retainedFile, error) {
 	if f.paths, err = tx.pathsOf(in); err != nil || in.Nlink == 0 || len(f.paths) == 0 {
 		return nil, err
 	}
-	f.lock, err = readLock(tx, in)
+	if f.lock, err = readLock(tx, in); !tx.inSnapshotView {
+		f.end = f.lock.effective(tx.s.Ages()).Until
+	}
 	return f, err
 }
 
@@ -164,6 +172,7 @@ func (f *retainedFile) preservedBy(old *retainedFile, now age.Reading) bool {
 		return false
 	}
 	want, have := f.lock.stored, old.lock.stored
-	timed := !have.Until.Before(want.Until) && (have.Mode == want.Mode || have.Mode == policy.Compliance)
+	extended := old.end.IsZero() || f.end.Sub(old.end) <= endRounding
+	timed := extended && !have.Until.Before(want.Until) && (have.Mode == want.Mode || have.Mode == policy.Compliance)
 	return (have.Hold || !want.Hold) && (timed || !f.lock.effective(now).Timed(now.Earliest()))
 }

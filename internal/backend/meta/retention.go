@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"context"
 	"math"
 	"time"
 
@@ -136,8 +137,7 @@ func (tx *Tx) SetRetention(in *Inode, r policy.Retained, override bool) error {
 // change returns the lock that setting r results in, or fsapi.Immutable.
 func (l fileLock) change(ino fsapi.Ino, r policy.Retained, override bool, now age.Reading) (fileLock, error) {
 	old, next := l.effective(now), fileLock{r, now.Begin(r.Period, r.Until)}
-	// A caller that changes only the hold or the mode passes back the end that it has read.
-	if r.Mode != "" && r.Period == 0 && (r.Until.Equal(old.Until) || r.Until.Equal(l.stored.Until)) {
+	if r.Mode != "" && r.Period == 0 && (r.SameEnd && r.Until.Equal(old.Until) || r.Until.Equal(l.stored.Until)) {
 		next.stored.Until, next.period = l.stored.Until, l.period
 	}
 	// The stored ends count too, because a jump of the date may be taken back.
@@ -148,9 +148,65 @@ func (l fileLock) change(ino fsapi.Ino, r policy.Retained, override bool, now ag
 		old.Mode == policy.Governance && !override && (r.Mode == "" || !longer):
 		return l, errRetained(ino, policy.Retained{Mode: old.Mode, Until: old.Until})
 	case longer && r.Mode != "" && r.Period == 0: // the later date may turn out to lie within the period
-		next.period = l.period
+		next.period = l.period.Rebase(l.stored.Until, next.stored.Until)
 	}
 	return next, nil
+}
+
+// extensionStep is how many entries of the retention index one transaction of StoreExtensions visits.
+const extensionStep = 1000
+
+// StoreExtensions writes the ends that corrections of the date have moved into the retention attributes of a volume, where
+// snapshots and site replicas find them. They then no longer lapse, so it does nothing unless the date is
+// age.Reading.Plausible. It reads the retention index once per correction and start. Safe for concurrent use.
+func StoreExtensions(ctx context.Context, s *Store, vol fsapi.VolumeID) error {
+	now := s.Ages()
+	if done, _ := s.extended.Load(vol); now.Epoch == 0 || done == now.Epoch || !now.Plausible() {
+		return nil
+	}
+	all := volKey(nil, tabRetention, vol)
+	for from := all; from != nil; {
+		var next []byte
+		_, err := s.Update(ctx, vol, kv.UpdateOptions{}, func(tx *Tx) (err error) {
+			var keys [][]byte
+			if keys, next, err = listKeys(tx.peek, from, prefixEnd(nil, all), extensionStep); err != nil {
+				return err
+			}
+			for _, key := range keys {
+				if err := storeExtension(tx, key, now); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		from = next
+	}
+	s.extended.Store(vol, now.Epoch)
+	return nil
+}
+
+// storeExtension stores the effective end of the lock that has a key in the retention index.
+func storeExtension(tx *Tx, key []byte, now age.Reading) error {
+	if len(key) != retentionKeyLen {
+		return corrupt(key, "bad key")
+	}
+	ino := fsapi.Ino(keyU64(key, volKeyLen+8))
+	attr, err := tx.storedXattr(ino, fsapi.RetentionXattr)
+	if err != nil || attr == nil {
+		return err
+	}
+	l, err := decodeLock(tx, ino, attr)
+	r := l.effective(now)
+	if err != nil || !r.Until.After(l.stored.Until) {
+		return err
+	}
+	tx.w.Delete(retentionKey(tx.vol, l.stored, ino))
+	tx.w.Put(xattrKey(nil, tx.vol, ino, fsapi.RetentionXattr), []byte(r.String()))
+	tx.w.Put(retentionKey(tx.vol, r, ino), encodePeriod(l.period.Rebase(l.stored.Until, r.Until)))
+	return nil
 }
 
 // retentionKey returns a file's key in the retention index, which is ordered by expiry. Legal holds sort last.

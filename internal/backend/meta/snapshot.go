@@ -170,7 +170,12 @@ func (s *Store) ImportSnapshot(ctx context.Context, vol fsapi.VolumeID, snap Sna
 
 // snapPeriodKey is the setting with the age.Period of a snapshot's lock. The snapshot's record has no room for it.
 func snapPeriodKey(vol fsapi.VolumeID, id fsapi.SnapshotID) []byte {
-	return namedKey(tabSetting, fmt.Sprintf("snapshot-period.%d.%d", vol, id))
+	return fmt.Appendf(snapPeriodKeys(vol), "%d", id)
+}
+
+// snapPeriodKeys is the prefix of every snapPeriodKey of a volume.
+func snapPeriodKeys(vol fsapi.VolumeID) []byte {
+	return namedKey(tabSetting, fmt.Sprintf("snapshot-period.%d.", vol))
 }
 
 // Snapshots lists the snapshots of a volume, the oldest first, those being

@@ -41,8 +41,9 @@ type Store struct {
 	defaultVolume string // Options.DefaultVolume
 	drives        driveGuard
 
-	ages       *age.Clock    // set by Open
-	savedEpoch atomic.Uint64 // see SaveDateCorrection
+	ages      *age.Clock                  // set by Open
+	savedAges atomic.Pointer[age.Reading] // see SaveDateCorrection
+	extended  sync.Map                    // from a volume's id to the epoch of its last StoreExtensions
 
 	retainedDirs retainedFilters
 }

@@ -130,6 +130,8 @@ type Options struct {
 	Clock clock.Clock
 	// Uptime is age.Options.Uptime. If it is nil, as in tools that edit the metadata, the age clock is read but not stored.
 	Uptime func() time.Duration
+	// Boot is age.Options.Boot.
+	Boot string
 	// Stepped is age.Options.Stepped.
 	Stepped time.Duration
 	// MinTime is an optional lower bound for timestamps: the time of the last change by another machine, whose clock may

@@ -26,18 +26,19 @@ const longDowntime = 7 * 24 * time.Hour
 
 // Reading is an immutable snapshot of a Clock.
 type Reading struct {
-	Wall    time.Time // the machine's date
-	Trusted time.Time // the date without the gaps that are on probation, and without steps back
-	Epoch   uint64    // advances when the date is corrected forward
+	Wall    time.Time     // the machine's date
+	Trusted time.Time     // the date without the gaps that are on probation, and without steps back
+	Epoch   uint64        // advances when the date is corrected forward
+	Ran     time.Duration // for how long the servers of the store have run
 
+	steady      time.Time // the date at the start of the process plus monotonic time, and at least Trusted
 	gaps        []gap
 	ahead       excursion
-	ran         time.Duration
 	corrections []correction
 }
 
 // At returns a reading that takes the date t on trust.
-func At(t time.Time) Reading { return Reading{Wall: t, Trusted: t} }
+func At(t time.Time) Reading { return Reading{Wall: t, Trusted: t, steady: t} }
 
 // Source returns the current reading. Clock.Read is one.
 type Source func() Reading

@@ -13,8 +13,9 @@ const day, year = 24 * time.Hour, 365 * 24 * time.Hour
 // machine has a date that can be set, and an uptime that cannot.
 type machine struct {
 	*Clock
-	date *clocktest.Manual
-	up   time.Duration
+	date   *clocktest.Manual
+	up     time.Duration
+	bootID string
 }
 
 func newMachine(stored []byte) *machine {
@@ -24,7 +25,11 @@ func newMachine(stored []byte) *machine {
 }
 
 func (m *machine) boot(stored []byte) {
-	m.Clock = New(Options{Clock: m.date, Uptime: func() time.Duration { return m.up }, Stored: stored})
+	var history []byte
+	if m.Clock != nil {
+		history, _ = m.EncodeHistory()
+	}
+	m.Clock = New(Options{Clock: m.date, Uptime: func() time.Duration { return m.up }, Stored: stored, History: history, Boot: m.bootID})
 }
 
 func (m *machine) run(d time.Duration) { m.up += d; m.step(d) }

@@ -50,7 +50,10 @@ type state struct {
 	Ran     time.Duration `json:"ran_ns"`         // monotonic time of all servers of the store
 	Gaps    []gap         `json:"gaps,omitempty"` // ascending, disjoint, not after Wall; readings share the array
 	Ahead   excursion     `json:"ahead,omitzero"`
-	history
+	Boot    string        `json:"boot,omitempty"`      // Options.Boot
+	Uptime  time.Duration `json:"uptime_ns,omitempty"` // of that boot, at Wall
+
+	history `json:"-"` // stored apart, because releases before 0.27.0 drop the fields that they do not know
 }
 
 // isBehind reports whether the machine's date is before one that the store has seen pass.
@@ -119,6 +122,11 @@ type Options struct {
 	Clock clock.Clock
 	// Uptime returns monotonic time that goes on while the machine is suspended. nil: the monotonic readings of Clock.
 	Uptime func() time.Duration
+	// Boot identifies the boot that Uptime counts from; "" if unknown. Within one boot, a date that was corrected while
+	// no server ran can be told from downtime.
+	Boot string
+	// History is the last result of Clock.EncodeHistory, or nil.
+	History []byte
 	// Stored is the last result of Clock.Encode, from any machine. If it is missing or malformed, the later of the
 	// machine's date and NotBefore is trusted.
 	Stored    []byte
@@ -134,8 +142,8 @@ type Clock struct {
 	start time.Time // with its monotonic reading
 
 	mu     sync.Mutex
-	state  state         // guarded by mu
-	uptime time.Duration // at the last reading; guarded by mu
+	state  state     // guarded by mu
+	steady time.Time // see Reading; guarded by mu
 }
 
 // New returns a clock that goes on from o.Stored.
@@ -145,14 +153,23 @@ func New(o Options) *Clock {
 	if json.Unmarshal(o.Stored, &c.state) != nil || !c.state.valid() {
 		c.state = state{Wall: wall, Trusted: later(wall, o.NotBefore)}
 	}
-	if s := &c.state; !s.isBehind() {
-		s.confirm()
-		if step := min(o.Stepped, wall.Sub(s.Wall)); step > startResolution {
+	s, uptime := &c.state, c.uptimeAt(c.start)
+	if json.Unmarshal(o.History, &s.history) != nil {
+		s.history = history{}
+	}
+	if !s.isBehind() && !isUnset(s.Wall) { // else advance records the correction
+		step, resolution := min(o.Stepped, wall.Sub(s.Wall)), startResolution
+		if o.Boot != "" && o.Boot == s.Boot && uptime >= s.Uptime {
+			step, resolution = wall.Sub(s.Wall.Add(uptime-s.Uptime)), Resolution
+		} else {
+			s.confirm()
+		}
+		if step > resolution {
 			s.correct(s.Wall, s.Wall.Add(step))
 		}
 	}
-	c.state.advance(wall, 0, true)
-	c.uptime = c.uptimeAt(c.start)
+	s.advance(wall, 0, true)
+	s.Boot, s.Uptime, c.steady = o.Boot, uptime, wall
 	return c
 }
 
@@ -166,9 +183,12 @@ func (c *Clock) uptimeAt(now time.Time) time.Duration {
 func (c *Clock) advanceLocked() {
 	now := c.o.Clock.Now()
 	uptime := c.uptimeAt(now)
-	elapsed := max(0, uptime-c.uptime)
+	elapsed := max(0, uptime-c.state.Uptime)
 	c.state.advance(now.UTC().Round(0), elapsed, false)
-	c.uptime = uptime
+	c.steady, c.state.Uptime = later(c.steady.Add(elapsed), c.state.Trusted), uptime
+	if latest := later(c.state.Wall, c.state.Trusted); c.steady.Sub(latest) > MaxSkew { // the date at the start was ahead
+		c.steady = latest
+	}
 }
 
 // Read returns the current reading.
@@ -177,7 +197,10 @@ func (c *Clock) Read() Reading {
 	defer c.mu.Unlock()
 	c.advanceLocked()
 	s := &c.state
-	return Reading{Wall: s.Wall, Trusted: s.Trusted, Epoch: s.Epoch, gaps: s.Gaps, ahead: s.Ahead, ran: s.Ran, corrections: s.Corrections}
+	return Reading{
+		Wall: s.Wall, Trusted: s.Trusted, Epoch: s.Epoch, Ran: s.Ran,
+		steady: c.steady, gaps: s.Gaps, ahead: s.Ahead, corrections: s.Corrections,
+	}
 }
 
 // Accept trusts the machine's date, and counts all downtime. The gaps of steps stay on probation: if the date is right
@@ -191,7 +214,7 @@ func (c *Clock) Accept() {
 		s.Ahead = excursion{Peak: later(s.Ahead.Peak, s.Trusted), Ended: s.Wall}
 	}
 	s.dropGaps(func(g gap) bool { return g.Downtime })
-	s.Trusted = s.Wall
+	s.Trusted, c.steady = s.Wall, s.Wall
 }
 
 // Encode returns the current state, for Options.Stored. It fails only for a date after the year 9999.
@@ -200,4 +223,15 @@ func (c *Clock) Encode() ([]byte, error) {
 	defer c.mu.Unlock()
 	c.advanceLocked()
 	return json.Marshal(&c.state)
+}
+
+// EncodeHistory returns the corrections of the date for Options.History, or nil if there has never been one. Call it
+// after Encode, and store both together. It fails as Encode does.
+func (c *Clock) EncodeHistory() ([]byte, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.state.Epoch == 0 {
+		return nil, nil
+	}
+	return json.Marshal(&c.state.history)
 }

@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	// maxLead is how far the machine's date may be ahead of the trusted one, and still be written into a lock. It bounds
+	// maxLead is how far the machine's date may have jumped forward, and still be written into a lock. It bounds
 	// what a mistaken date adds to a lock for good.
 	maxLead = 180 * 24 * time.Hour
 
@@ -21,16 +21,32 @@ func isUnset(date time.Time) bool { return date.Year() < 2020 }
 type Period struct {
 	Epoch uint64        // the Reading.Epoch at its beginning
 	Ends  time.Duration // the running time of the store's servers at which it has surely passed
-	Lag   time.Duration // how much later it ends if the machine's date at its beginning was right
+	Lag   time.Duration // from the stored end to its end by the machine's date at its beginning; may be negative
 }
 
-// Start returns the date from which to compute the stored end of a lock that begins now. That is Latest, or Trusted if
-// Latest is over 180 days ahead of it.
-func (r Reading) Start() time.Time {
-	if r.Wall.Sub(r.Trusted) > maxLead && !isUnset(r.Trusted) {
-		return r.Trusted
+// Rebase returns the same period for a lock whose stored end changes from one date to another.
+func (p Period) Rebase(from, to time.Time) Period {
+	if p != (Period{}) {
+		p.Lag -= to.Sub(from)
 	}
-	return r.Latest()
+	return p
+}
+
+// Start returns the date from which to compute the stored end of a lock that begins now. It includes all downtime, and
+// leaves out only a jump of over 180 days that this process has seen and nobody has accepted.
+func (r Reading) Start() time.Time {
+	if r.isFarAheadOf(r.steady) {
+		return r.steady
+	}
+	return later(r.steady, r.Wall)
+}
+
+// Plausible reports whether the results of End may be stored for good: Wall is at most 180 days ahead of Trusted, or
+// Trusted comes from a clock that was never set.
+func (r Reading) Plausible() bool { return !r.isFarAheadOf(r.Trusted) }
+
+func (r Reading) isFarAheadOf(date time.Time) bool {
+	return r.Wall.Sub(date) > maxLead && !isUnset(date)
 }
 
 // Begin returns the Period of a lock that begins now, lasts for length, and is stored with the end date until. It is
@@ -39,8 +55,8 @@ func (r Reading) Begin(length time.Duration, until time.Time) Period {
 	if length <= 0 {
 		return Period{}
 	}
-	p := Period{Epoch: r.Epoch, Ends: r.ran + length}
-	if lag := r.Latest().Add(length).Sub(until); lag > Resolution {
+	p := Period{Epoch: r.Epoch, Ends: r.Ran + length}
+	if lag := r.Latest().Add(length).Sub(until); lag.Abs() > Resolution {
 		p.Lag = lag.Truncate(time.Second)
 	}
 	return p
@@ -50,7 +66,7 @@ func (r Reading) Begin(length time.Duration, until time.Time) Period {
 // began. Compare it with Earliest. The addition lapses once servers have run for the whole period, so a mistaken jump of
 // years does not add years.
 func (r Reading) End(until time.Time, p Period) time.Time {
-	left := p.Ends - r.ran
+	left := p.Ends - r.Ran
 	if left <= 0 {
 		return until
 	}

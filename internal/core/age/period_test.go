@@ -42,7 +42,14 @@ func TestPeriods(t *testing.T) {
 		{name: "ahead and back", before: nothing, after: func(m *machine) { m.step(9 * year); m.restart(-9 * year) }, left: week},
 		{name: "ahead, accepted and back", before: nothing, after: func(m *machine) { m.step(9 * year); m.Accept(); m.step(-9 * year) }, left: week},
 		{name: "begun while ahead", before: step(9 * year), after: step(-9 * year), left: week, needsToRun: true},
-		{name: "begun after a start that was ahead", before: restart(9 * year), after: step(-9 * year), left: week, needsToRun: true},
+		{name: "begun after a start that was ahead", before: restart(9 * year), after: step(-9 * year), left: 9*year + week},
+		{name: "corrected while stopped, in one boot", before: func(m *machine) { m.bootID = "a"; m.restart(0) }, left: 5 * day, after: func(m *machine) {
+			stored, _ := m.Encode()
+			m.up += 2 * day
+			m.date.Advance(12 * day)
+			m.boot(stored)
+			m.bootID = ""
+		}},
 		{name: "the next leader has the right date", before: nothing, left: week, after: func(m *machine) {
 			o := m.o
 			o.Stored, _ = m.Encode()
@@ -100,5 +107,13 @@ func TestPeriodsOutlastManyCorrections(t *testing.T) {
 	}
 	if n := len(m.Read().corrections); n > maxCorrections {
 		t.Errorf("%d corrections are stored", n)
+	}
+}
+
+func TestStartIncludesDowntime(t *testing.T) {
+	m := newMachine(nil)
+	m.restart(200 * day)
+	if got := m.Read().Start(); !got.Equal(m.date.Now()) {
+		t.Errorf("on %v, a lock begins on %v", m.date.Now(), got)
 	}
 }

@@ -752,7 +752,7 @@ type SnapshotCreate struct {
 	Volume string    `json:"volume,omitempty"`
 	Name   string    `json:"name"`
 	Until  time.Time `json:"until,omitzero"`
-	// For, if set, replaces Until: see RetentionSet.
+	// For is a period from now: see RetentionSet.
 	For time.Duration `json:"for_ns,omitempty"`
 }
 
@@ -865,7 +865,7 @@ type RetentionSet struct {
 	Until    time.Time `json:"until,omitzero"`
 	Hold     *bool     `json:"hold,omitempty"`
 	Override bool      `json:"override,omitempty"`
-	// For, if set, replaces Until by a period from now, in nanoseconds. A correction of the server's date does not shorten it.
+	// For is a period from now, in nanoseconds. A correction of the server's date does not shorten it. With Until, the later end applies.
 	For time.Duration `json:"for_ns,omitempty"`
 }
 

@@ -80,6 +80,9 @@ type Retained struct {
 	// Period is given with a new retention whose Until was computed as now plus Period. The file then stays protected for
 	// that long even if the date was behind. It is not part of the text form, and is zero in a retention that was read.
 	Period time.Duration
+	// SameEnd is given with a change that names no date, such as one of Hold, and so passes back the Until that was read.
+	// An extension that is part of that Until can then still lapse. Like Period, it is not stored.
+	SameEnd bool
 }
 
 // Override names the protections that a new Retained may weaken. Callers derive the new value from one that they have

@@ -279,6 +279,7 @@ func (i *importer) extendLock(q *request, o *keyspace.Object) error {
 	r := i.lock
 	if r.Mode == "" {
 		r = old
+		r.SameEnd = r.Mode != ""
 	}
 	r.Hold = old.Hold || i.lock.Hold
 	return q.opts.SetRetention(q.ctx, q.bucket.volume, o.Attr.Ino, r, policy.Override{})

@@ -320,7 +320,7 @@ func (q *request) putLegalHold() error {
 		return errMalformedXML("Status is ON or OFF")
 	}
 	return q.changeRetention(policy.Override{Hold: true}, func(r policy.Retained) (policy.Retained, error) {
-		r.Hold = in.Status == "ON"
+		r.Hold, r.SameEnd = in.Status == "ON", r.Mode != ""
 		return r, nil
 	})
 }

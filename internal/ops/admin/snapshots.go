@@ -66,12 +66,15 @@ func (h *snapshotAdmin) createSnapshot(ctx context.Context, req api.SnapshotCrea
 	return apiSnapshot(&s), err
 }
 
-// lockEnd returns the end date to store for a lock. A period replaces the date until.
+// lockEnd returns the end date to store for a lock: the later of until and the end of the period, because either the
+// client's date or the server's may be behind.
 func (h *snapshotAdmin) lockEnd(until time.Time, period time.Duration) (time.Time, error) {
 	if period == 0 {
 		return until, nil
 	}
-	until = h.meta.RetentionNow().Add(period)
+	if end := h.meta.RetentionNow().Add(period); end.After(until) {
+		until = end
+	}
 	if period < 0 || until.Year() >= 2242 { // as in policy.ParseRetained
 		return until, fsapi.Errorf(fsapi.Invalid, "a lock cannot last for %v: give a positive time that ends before 2242", period)
 	}
@@ -216,6 +219,8 @@ func (h *snapshotAdmin) setRetention(ctx context.Context, req api.RetentionSet) 
 		r.Mode, r.Until = "", time.Time{}
 	case mode != "" || !req.Until.IsZero():
 		return api.Retention{}, fsapi.Errorf(fsapi.Invalid, "retention mode %q: want governance, compliance or none", req.Mode)
+	default:
+		r.SameEnd = r.Mode != ""
 	}
 	if req.Hold != nil {
 		r.Hold = *req.Hold

@@ -21,6 +21,7 @@ type Machine struct {
 	FS    osfs.FS
 	Clock clock.Clock
 	// Uptime replaces host.Uptime. It must advance with Clock, or the store takes the date for wrong, and nothing ages.
+	// With it, every start counts as a new boot.
 	Uptime func() time.Duration
 	// Buckets opens the object store at a URL.
 	Buckets func(ctx context.Context, where string, o provider.Options) (object.Store, error)

@@ -28,6 +28,7 @@ var carriedSettings = []string{
 	"drive.",        // bucket keys, generations, removals
 	"handed-over/",  // a volume stays read-only once another site has taken it over
 	"damaged/",      // parts that must not count as copies
+	"age-",          // the age clock, and the corrections of the date that extend locks
 	"job/",          // such as the evacuation of a drive
 }
 

@@ -62,6 +62,21 @@ func (r *storeRig) inspect(n *store.Store, path string, fn func(*meta.Tx, *meta.
 	}))
 }
 
+func TestRollbackKeepsDateCorrections(t *testing.T) {
+	r := newStoreRig(t)
+	r.serve(func(*store.Store) {})
+	before := time.Now()
+	r.serve(func(n *store.Store) { r.must(n.Meta.PutSetting(t.Context(), "age-history", []byte(`{"epoch":3}`))) })
+	for _, req := range []RestoreRequest{{At: before}, {Undo: true}} {
+		r.restore(req)
+		r.serve(func(n *store.Store) {
+			if got := n.Meta.Ages().Epoch; got != 3 {
+				t.Errorf("the epoch is %d (undo: %v)", got, req.Undo)
+			}
+		})
+	}
+}
+
 func TestRescuedCopyKeepsXattrs(t *testing.T) {
 	r := newStoreRig(t)
 	r.serve(func(*store.Store) {})

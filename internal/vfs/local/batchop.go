@@ -169,8 +169,8 @@ func (x *txOp) setFirstRetention(in *meta.Inode) error {
 		if r.Period, err = time.ParseDuration(x.op.Target); err != nil || r.Period <= 0 || r.Mode == "" {
 			return fsapi.Errorf(fsapi.Invalid, "%s: %q is not a period of retention", x.op.Path, x.op.Target)
 		}
-		// The door computed the end when the upload began, and by its machine's date.
-		if until := x.m.fs.o.Meta.RetentionNow().Add(r.Period); until.Sub(r.Until).Abs() > age.Resolution {
+		// The door computed the end when the upload began, and by its machine's date. Either date may be behind.
+		if until := x.m.fs.o.Meta.RetentionNow().Add(r.Period); until.Sub(r.Until) > age.Resolution {
 			r.Until = until
 		}
 	}

@@ -142,6 +142,7 @@ func (fs *FS) applyDefaultRetention(ctx context.Context, c *fsapi.Cred, n *node)
 		now := fs.o.Meta.Ages().Earliest()
 		until := fs.o.Meta.RetentionNow().Add(want.Period).Truncate(time.Second)
 		if old.Timed(now) && !until.After(old.Until) {
+			old.SameEnd = true
 			return old, nil
 		}
 		r := policy.Retained{Mode: want.Mode, Until: until, Hold: old.Hold, Period: want.Period}

@@ -70,7 +70,7 @@ func (fs *FS) runJanitor() {
 			if err := fs.o.Meta.ExpireTombstones(fs.ctx, fs.vol); err != nil {
 				fs.o.Log.Warn("tombstones of removed names could not be deleted; retrying", "err", err)
 			}
-			if err := meta.SaveDateCorrection(fs.ctx, fs.o.Meta); err != nil {
+			if err := meta.SaveDateCorrection(fs.ctx, fs.o.Meta, 24*time.Hour); err != nil {
 				fs.o.Log.Warn("a jump of the date could not be recorded; retrying", "err", err)
 			}
 			if err := fs.applyDueRetention(fs.ctx); err != nil {

@@ -258,7 +258,10 @@ function takeSnapshot(v, flag) {
       await post('admin/snapshots', {
         volume: v.name,
         name: x.name,
-        ...(x.days && { until: new Date(Date.now() + Number(x.days) * 864e5).toISOString() }),
+        ...(x.days && {
+          until: new Date(Date.now() + Number(x.days) * 864e5).toISOString(),
+          for_ns: Number(x.days) * 864e11,
+        }),
       })
       return true
     },
