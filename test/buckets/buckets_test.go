@@ -44,7 +44,7 @@ func TestGarage(t *testing.T) {
 	isolated(t, func() {
 		startGarage(t)
 		// Its LMDB refuses keys of about 500 bytes. Strake's own have at most drive.MaxName.
-		testService(t, objecttest.Capabilities{Has: object.Capabilities{Parts: true}, LongKey: 2 * drive.MaxName})
+		testService(t, objecttest.Capabilities{Has: object.Capabilities{Parts: true}, LongKey: 2 * drive.MaxName, BareDeletes: true})
 	})
 }
 

@@ -1,9 +1,11 @@
 package servers
 
 import (
+	"fmt"
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/strakefs/strake/test/harness"
@@ -37,5 +39,35 @@ func (s *GCSServer) Bucket(t testing.TB, name string) {
 	resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
 		t.Fatalf("make bucket %s: %s", name, resp.Status)
+	}
+}
+
+// Like is the endpoint of a store that has what s has and differs from it by rules.
+func (s *GCSServer) Like(t testing.TB, rules ...Rule) (endpoint string) {
+	t.Helper()
+	return like(t, s.Endpoint, http.DefaultTransport, append(rules, reportsUploadStatus()))
+}
+
+// reportsUploadStatus answers a query for the status of an unfinished upload as Google does. fake-gcs-server would complete it.
+func reportsUploadStatus() Rule {
+	var received sync.Map // upload ID to bytes; negative once it is complete
+	return func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		id, span := r.URL.Query().Get("upload_id"), r.Header.Get("Content-Range")
+		known, _ := received.Load(id)
+		n, _ := known.(int64)
+		switch kind := kindOfGCS(r); {
+		case kind == "part":
+			received.Store(id, n+r.ContentLength)
+		case kind == "complete":
+			received.Store(id, int64(-1))
+		case kind == "upload status" && n >= 0 && span != fmt.Sprint("bytes */", n):
+			w.Header().Set("X-Guploader-Uploadid", id)
+			if n > 0 {
+				w.Header().Set("Range", fmt.Sprint("bytes=0-", n-1))
+			}
+			w.WriteHeader(http.StatusPermanentRedirect)
+			return
+		}
+		next.ServeHTTP(w, r)
 	}
 }

@@ -204,6 +204,7 @@ func OtherRange(by int64) Rule {
 func CutsBodies(w http.ResponseWriter, r *http.Request, next http.Handler) {
 	got := recorded(r, next)
 	copyHeader(w, got)
+	w.Header().Set("Connection", "close") // or after an answer without a body, the next request may fail
 	w.WriteHeader(got.Code)
 	_, _ = w.Write(got.Body.Bytes()[:got.Body.Len()/2])
 	_ = http.NewResponseController(w).Flush() // that something arrives
@@ -248,6 +249,7 @@ func Without(name string) func(*http.Request, string) string {
 
 // recorded is the answer of next.
 func recorded(r *http.Request, next http.Handler) *httptest.ResponseRecorder {
+	r.Header.Del("Expect") // the recorder would keep the status 100
 	got := httptest.NewRecorder()
 	next.ServeHTTP(got, r)
 	return got

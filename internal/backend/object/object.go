@@ -8,6 +8,7 @@ package object
 
 import (
 	"context"
+	"errors"
 	"io"
 	"time"
 
@@ -36,7 +37,9 @@ import (
 //	fsapi.Closed        the store is closed
 //	fsapi.TimedOut, fsapi.IO, fsapi.Busy, fsapi.Conflict
 //	                    transient: a timeout, a broken connection or a 5xx status, throttling,
-//	                    or a race between conditional writes that the provider left undecided
+//	                    a race between conditional writes that the provider left undecided,
+//	                    credentials that await renewal, an unknown error, or any response
+//	                    without proof that it comes from the provider (D35)
 //
 // Only the transient kinds are worth retrying. The store classifies the provider's response, so callers need
 // not, and has already used up its configured retries. After a transient error or Interrupted, the outcome of a
@@ -81,6 +84,10 @@ type Store interface {
 	// Close releases the store and aborts writers that are not committed.
 	Close() error
 }
+
+// ErrRejected marks an fsapi.IO error with which the provider itself has called a request invalid. The store has not retried
+// it. To a test of a feature it means "unsupported". For a request that used to work it is an outage.
+var ErrRejected = errors.New("the provider rejects the request")
 
 // Versioned is a Store whose provider may keep versions of objects.
 type Versioned interface {

@@ -42,7 +42,7 @@ func Probe(ctx context.Context, s Store) (c Capabilities, err error) {
 			return err
 		}
 		if classes, ok := s.(ClassChecker); ok {
-			if err := classes.CheckClass(ctx, key+"-class"); errors.Is(err, fsapi.Invalid) { // other errors are not about the class
+			if err := classes.CheckClass(ctx, key+"-class"); isInvalid(err) { // other errors are not about the class
 				return err
 			}
 		}
@@ -166,8 +166,10 @@ func ignoreConditionError(err error) error {
 
 // isConditionUnsupported reports whether a store may have refused a request for having a condition.
 func isConditionUnsupported(err error) bool {
-	return errors.Is(err, fsapi.NotSupported) || errors.Is(err, fsapi.Invalid)
+	return errors.Is(err, fsapi.NotSupported) || isInvalid(err)
 }
+
+func isInvalid(err error) bool { return errors.Is(err, fsapi.Invalid) || errors.Is(err, ErrRejected) }
 
 // PutInParts writes a small object as a multipart upload, to test a store.
 func PutInParts(ctx context.Context, s Store, key string, data []byte, cond Condition) (Version, error) {

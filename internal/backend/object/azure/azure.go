@@ -1,7 +1,7 @@
 // Package azure implements provider.API with block blobs in a container of Azure Blob Storage.
 //
-// It owns: the requests and the classification of their errors. It must not know the contents of objects or the
-// retry policy. It starts no goroutine.
+// It owns: the requests, the proofs in their responses and the classification of their errors. It must not know
+// the contents of objects or the retry policy. It starts no goroutine.
 package azure
 
 import (
@@ -11,6 +11,7 @@ import (
 	"os"
 	"strings"
 
+	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore/policy"
 	"github.com/Azure/azure-sdk-for-go/sdk/azidentity"
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/container"
@@ -53,8 +54,8 @@ func Open(o Options) (*provider.Store, error) {
 	}
 	query := o.query()
 	o.applyEnv()
-	conns := &http.Client{Transport: provider.NewTransport()}
-	client, err := o.client(conns)
+	conns := provider.NewClient(provider.NewTransport(), verify)
+	client, err := o.client(conns, func() (azcore.TokenCredential, error) { return azidentity.NewDefaultAzureCredential(nil) })
 	if err != nil {
 		return nil, err
 	}
@@ -74,13 +75,12 @@ func (o *Options) applyEnv() {
 	}
 }
 
-// client returns a container client for the configured kind of credentials.
-func (o *Options) client(conns *http.Client) (*container.Client, error) {
+// client returns a container client for the configured kind of credentials. Without a key it calls find.
+func (o *Options) client(conns *http.Client, find func() (azcore.TokenCredential, error)) (*container.Client, error) {
 	opts := &container.ClientOptions{}
 	opts.Transport = conns
 	opts.Retry = policy.RetryOptions{MaxRetries: -1} // provider.Store does the retries
 	opts.PerCallPolicies = []policy.Policy{&serverTime{}}
-	opts.PerRetryPolicies = []policy.Policy{pacingPolicy{}}
 	if o.ConnectionString != "" {
 		c, err := container.NewClientFromConnectionString(o.ConnectionString, o.Container, opts)
 		return c, invalid(err, "the connection string")
@@ -97,23 +97,15 @@ func (o *Options) client(conns *http.Client) (*container.Client, error) {
 		c, err := container.NewClientWithSharedKeyCredential(at, key, opts)
 		return c, invalid(err, "the endpoint")
 	}
-	token, err := azidentity.NewDefaultAzureCredential(nil)
-	if err != nil {
+	tokens := &tokenSource{find: find}
+	if err := tokens.reset(); err != nil {
 		return nil, fsapi.Codef(fsapi.Unauthorized, fsapi.CodeBucketKeys, "azure: no credentials: the server needs them: "+
 			"store a drive's key with --access-key ACCOUNT of 'strake drive add' or 'strake drive set', "+
 			"or start the server with %s (%w)", connectionEnv, err)
 	}
-	c, err := container.NewClient(at, token, opts)
+	opts.PerCallPolicies = append(opts.PerCallPolicies, tokens)
+	c, err := container.NewClient(at, tokens, opts)
 	return c, invalid(err, "the endpoint")
-}
-
-// pacingPolicy applies the upload rate limit to request bodies.
-type pacingPolicy struct{}
-
-// Do implements policy.Policy. The request is a copy for this attempt.
-func (pacingPolicy) Do(r *policy.Request) (*http.Response, error) {
-	provider.PaceRequest(r.Raw())
-	return r.Next()
 }
 
 // invalid replaces a non-nil err by an error that names only the rejected setting, because the SDK's text may

@@ -20,16 +20,12 @@ var _ policy.Policy = (*serverTime)(nil)
 
 // Do implements policy.Policy. It retries once if clock skew may have caused a rejection.
 func (s *serverTime) Do(r *policy.Request) (*http.Response, error) {
-	ahead := s.date(r)
+	signed := s.date(r)
 	resp, err := r.Next()
-	if err != nil || resp.StatusCode != http.StatusForbidden {
+	if err != nil || resp.StatusCode != http.StatusForbidden || !provider.Misdated(resp, signed) {
 		return resp, err
 	}
-	now := provider.ClockSkew(resp.Header)
-	if (now - ahead).Abs() < time.Minute { // the date was not the cause
-		return resp, nil
-	}
-	s.ahead.Store(int64(now))
+	s.ahead.Store(int64(provider.ClockSkew(resp.Header)))
 	_, _ = io.Copy(io.Discard, io.LimitReader(resp.Body, 64<<10)) // so that the connection can be used again
 	resp.Body.Close()
 	if err := r.RewindBody(); err != nil {
@@ -39,14 +35,11 @@ func (s *serverTime) Do(r *policy.Request) (*http.Response, error) {
 	return r.Next()
 }
 
-// date sets the x-ms-date header to the server's time and returns the skew that it applied. Without skew it
-// leaves the header to the SDK, which looks it up only in lower case.
-func (s *serverTime) date(r *policy.Request) (ahead time.Duration) {
+// date sets the x-ms-date header to the server's time, and returns that. The SDK looks the header up only in lower case.
+func (s *serverTime) date(r *policy.Request) time.Time {
 	h, name := r.Raw().Header, "x-ms-date"
+	now := time.Now().Add(time.Duration(s.ahead.Load()))
 	h.Del(name)
-	delete(h, name)
-	if ahead = time.Duration(s.ahead.Load()); ahead != 0 {
-		h[name] = []string{time.Now().Add(ahead).UTC().Format(http.TimeFormat)}
-	}
-	return ahead
+	h[name] = []string{now.UTC().Format(http.TimeFormat)}
+	return now
 }

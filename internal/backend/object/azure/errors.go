@@ -30,10 +30,10 @@ func classify(err error) error {
 	var resp *azcore.ResponseError
 	var login *azidentity.AuthenticationFailedError
 	switch {
-	case errors.As(err, &login) && (login.RawResponse == nil || provider.Unavailable(login.RawResponse)): // nil: no answer
-		return fsapi.Wrap(fsapi.Busy, provider.Brief(err, err.Error(), ""), "the token service is unavailable")
-	case login != nil:
-		return fsapi.Wrap(fsapi.Unauthorized, provider.Brief(err, err.Error(), ""), "credentials")
+	case provider.Classified(err) != nil:
+		return provider.Classified(err)
+	case errors.As(err, &login):
+		return provider.LoginError(err, login.RawResponse)
 	case errors.As(err, &resp):
 		return classifyResponse(responseError{resp}, resp)
 	}
@@ -60,8 +60,8 @@ func classifyResponse(err error, resp *azcore.ResponseError) error {
 	}
 	help := blockedAdvice(resp)
 	switch {
-	case kind == fsapi.NotExist && resp.ErrorCode == "" && resp.RawResponse != nil && header.Get("X-Ms-Request-Id") == "":
-		kind, help = fsapi.IO, "the answer is not from Azure: check the proxy and the endpoint"
+	case kind == fsapi.IO && resp.StatusCode == http.StatusBadRequest && provider.BlamesRequest(resp.ErrorCode):
+		err = provider.Rejected(err)
 	case kind == fsapi.Archived:
 		help = provider.ArchivedText
 	case resp.StatusCode == http.StatusForbidden && help == "":
@@ -108,6 +108,11 @@ func kindOfCode(resp *azcore.ResponseError) fsapi.Kind {
 		return fsapi.TooBig
 	case bloberror.MD5Mismatch, bloberror.InternalError:
 		return fsapi.IO
+	case bloberror.InvalidResourceName, bloberror.OutOfRangeInput, bloberror.InvalidBlobTier: // the second: a name's length
+		return fsapi.Invalid
+	}
+	if resp.StatusCode == http.StatusNotFound && (resp.ErrorCode == "" || resp.ErrorCode == "PathNotFound") { // the latter with a hierarchical namespace
+		return fsapi.NotExist
 	}
 	return provider.KindOfStatus(resp.StatusCode)
 }

@@ -30,24 +30,13 @@ func (b *bucket) Get(ctx context.Context, key string, off, n int64) (io.ReadClos
 	out, err := b.client.NewBlobClient(key).DownloadStream(policy.WithCaptureResponse(ctx, &raw),
 		&blob.DownloadStreamOptions{Range: blob.HTTPRange{Offset: off, Count: n}})
 	if code(err) == "InvalidRange" { // at or beyond the end
-		o, _, err := b.Head(ctx, key)
-		return nil, o, err
+		return provider.NoDownload(ctx, b, key, off, classify(err))
 	}
 	if err != nil {
 		return nil, object.Object{}, classify(err)
 	}
-	o := newObject(key, nil, out.LastModified, out.ETag)
-	body, size, err := provider.RangeBody(provider.RangeResponse{
-		Status: raw.StatusCode, ContentRange: value(out.ContentRange), Length: raw.ContentLength, Body: out.Body,
-	}, off)
-	if o.Size = size; err == nil && o.Version == "" {
-		body.Close()
-		err = fsapi.Errorf(fsapi.IO, "the answer lacks an ETag")
-	}
-	if err != nil {
-		return nil, o, err
-	}
-	return body, o, nil
+	raw.Body = out.Body
+	return provider.Download(ctx, b, raw, newObject(key, nil, out.LastModified, out.ETag), off)
 }
 
 // newObject builds an Object from the optional fields of a response.
@@ -164,7 +153,10 @@ func (b *bucket) Delete(ctx context.Context, keys []string) error {
 		return classify(err)
 	}
 	for _, r := range out.Responses {
-		if err := classify(r.Error); err != nil && fsapi.KindOf(err) != fsapi.NotExist {
+		switch err := classify(r.Error); {
+		case errors.Is(err, fsapi.Unauthorized): // the batch itself was accepted, but the SDK dates its subrequests by this machine's clock
+			return provider.ErrOneByOne
+		case err != nil && fsapi.KindOf(err) != fsapi.NotExist:
 			return err
 		}
 	}

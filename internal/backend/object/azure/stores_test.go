@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -62,14 +63,14 @@ func TestHierarchical(t *testing.T) {
 	}
 }
 
-// TestClock is an account whose clock is ahead of this machine's: the second attempt
+// TestClock is an account whose clock differs from this machine's, and is corrected: the second attempt
 // has its time.
 func TestClock(t *testing.T) {
 	srv := servers.Azure(t)
 	srv.Container(t, "blobs")
-	const ahead = time.Hour
+	var ahead atomic.Int64
 	connection := srv.Like(t, func(w http.ResponseWriter, r *http.Request, next http.Handler) {
-		now := time.Now().Add(ahead)
+		now := time.Now().Add(time.Duration(ahead.Load()))
 		if at, err := http.ParseTime(r.Header.Get("X-Ms-Date")); err != nil || now.Sub(at).Abs() > 15*time.Minute {
 			w.Header().Set("Date", now.UTC().Format(http.TimeFormat))
 			w.Header().Set("X-Ms-Error-Code", "AuthenticationFailed")
@@ -80,11 +81,17 @@ func TestClock(t *testing.T) {
 	})
 	s := opened(t, azure.Options{Container: "blobs", ConnectionString: connection})
 	defer s.Close()
-	if _, err := object.PutBytes(t.Context(), s, "x", []byte("body"), object.IfAbsent()); err != nil {
-		t.Fatal(err)
-	}
-	if got, _, err := object.ReadAll(t.Context(), s, "x", 0, 10); err != nil || string(got) != "body" {
-		t.Errorf("%q, %v", got, err)
+	for _, by := range []time.Duration{time.Hour, 0, -time.Hour, time.Hour, -time.Hour, 0} {
+		ahead.Store(int64(by))
+		if _, err := object.PutBytes(t.Context(), s, "x", []byte("body"), object.IfAbsent()); err != nil {
+			t.Fatal(by, err)
+		}
+		if got, _, err := object.ReadAll(t.Context(), s, "x", 0, 10); err != nil || string(got) != "body" {
+			t.Errorf("%v: %q, %v", by, got, err)
+		}
+		if err := s.Delete(t.Context(), "x", "y"); err != nil {
+			t.Fatal(by, err)
+		}
 	}
 }
 
@@ -95,6 +102,7 @@ func TestNoListing(t *testing.T) {
 	for _, text := range []string{"<html><body>Please log in</body></html>", "<EnumerationResults></EnumerationResults>", ""} {
 		connection := srv.Like(t, func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
 			w.Header().Set("Content-Type", "application/xml")
+			w.Header().Set("X-Ms-Request-Id", "1")
 			_, _ = io.WriteString(w, text)
 		})
 		s := opened(t, azure.Options{Container: "blobs", ConnectionString: connection, Options: provider.Options{Retry: backoff.Policy{Attempts: 1}}})

@@ -1,17 +1,19 @@
 // Package gcs implements provider.API for Google Cloud Storage. It calls the JSON API with net/http, because
 // the official client would more than double the size of the binary with gRPC code that is not needed.
 //
-// It owns: the requests and the classification of their errors. It must not know the contents of objects or the
-// retry policy. It starts no goroutine.
+// It owns: the requests, the proofs in their responses and the classification of their errors. It must not know
+// the contents of objects or the retry policy. It starts no goroutine.
 package gcs
 
 import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"net/http"
 	"os"
 	"strings"
+	"time"
 
 	"golang.org/x/oauth2"
 	"golang.org/x/oauth2/google"
@@ -55,26 +57,43 @@ func Open(ctx context.Context, o Options) (*provider.Store, error) {
 	b := &bucket{name: o.Bucket, class: o.Class, query: o.query()}
 	o.Endpoint = cmp.Or(o.Endpoint, os.Getenv(emulatorEnv))
 	base := provider.NewTransport()
-	b.client = &http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	b.client = provider.NewClient(base, verify)
 	if o.Endpoint != "" {
 		if !strings.Contains(o.Endpoint, "://") {
 			o.Endpoint = "http://" + o.Endpoint
 		}
-		b.host, b.client.Transport = strings.TrimSuffix(o.Endpoint, "/"), base
+		b.host = strings.TrimSuffix(o.Endpoint, "/")
 		return provider.New(b, o.Options)
 	}
-	// A request for a token ignores the context of the call that needs it.
-	source, err := o.credentials(context.WithValue(ctx, oauth2.HTTPClient, &http.Client{Transport: base, Timeout: provider.DefaultTimeout}))
-	if err != nil {
+	if _, err := o.credentials(ctx); err != nil {
 		return nil, err
 	}
-	b.host, b.client.Transport = publicHost, &oauth2.Transport{Source: source, Base: base}
+	b.host, b.tokens = publicHost, o.tokens(base)
 	return provider.New(b, o.Options)
 }
 
-// credentials returns a token source, which keeps refreshing tokens after ctx has ended.
+// tokens returns a cache of access tokens, which requests them through base. Each comes from a new source, because a source
+// returns its token until the last seconds, even if the service has rejected it.
+func (o Options) tokens(base http.RoundTripper) *provider.Credentials[*oauth2.Token] {
+	client := &http.Client{Transport: base, Timeout: provider.DefaultTimeout} // some sources ignore the end of the context
+	return &provider.Credentials[*oauth2.Token]{Fetch: func(ctx context.Context) (*oauth2.Token, time.Time, error) {
+		source, err := o.credentials(context.WithValue(ctx, oauth2.HTTPClient, client))
+		if err != nil {
+			return nil, time.Time{}, err
+		}
+		token, err := source.Token()
+		if refusal, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
+			return nil, time.Time{}, provider.LoginError(err, refusal.Response)
+		}
+		if err != nil || token.AccessToken == "" {
+			return nil, time.Time{}, provider.LoginError(cmp.Or(err, errors.New("its answer has no token")), nil)
+		}
+		return token, token.Expiry, nil
+	}}
+}
+
+// credentials returns a new token source.
 func (o Options) credentials(ctx context.Context) (oauth2.TokenSource, error) {
-	ctx = context.WithoutCancel(ctx)
 	if o.CredentialsFile == "" {
 		found, err := google.FindDefaultCredentials(ctx, scope)
 		if err != nil {
@@ -110,7 +129,8 @@ func (o Options) query() string {
 // bucket implements provider.API for one bucket.
 type bucket struct {
 	client *http.Client
-	host   string // URL without a slash at its end
+	tokens *provider.Credentials[*oauth2.Token] // nil for an emulator
+	host   string                               // URL without a slash at its end
 	name   string
 	class  string
 	query  string

@@ -31,7 +31,7 @@ func TestConformance(t *testing.T) {
 				bucket := fmt.Sprintf("bucket-%d", n)
 				srv.Bucket(t, bucket)
 				return opened(t, gcs.Options{Bucket: bucket, Endpoint: srv.Endpoint, Options: provider.Options{PartSize: 1<<20 + 1, Prefix: prefix}})
-			}, objecttest.Capabilities{Has: objecttest.All(), Keys: keys(prefix, harness.Size(1100, 2100))})
+			}, objecttest.Capabilities{Has: objecttest.All(), Keys: keys(prefix, harness.Size(1100, 2100)), BareDeletes: true})
 		})
 	}
 }

@@ -13,8 +13,6 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/oauth2"
-
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/backend/object/provider"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -59,30 +57,34 @@ func (b *bucket) objectURL(key string) string {
 // do sends a request and turns a failure into an error with an fsapi.Kind. Status 308 counts as success: it
 // acknowledges a part of a resumable upload.
 func (b *bucket) do(req *http.Request) (*http.Response, error) {
-	provider.PaceRequest(req)
+	if b.tokens != nil {
+		token, err := b.tokens.Get(req.Context())
+		if err != nil {
+			return nil, err
+		}
+		token.SetAuthHeader(req)
+	}
 	resp, err := b.client.Do(req)
 	if err != nil {
-		if token, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
-			if provider.Unavailable(token.Response) {
-				return nil, fsapi.Wrap(fsapi.Busy, err, "the token service is unavailable")
-			}
-			help := "credentials"
-			if token.Response != nil { // token requests carry a timestamp, so clock skew may be the cause
-				help = cmp.Or(provider.ClockText(provider.ClockSkew(token.Response.Header)), help)
-			}
-			return nil, fsapi.Wrap(fsapi.Unauthorized, err, help)
-		}
-		return nil, fsapi.Wrap(provider.KindOfFailure(err), err, "no answer")
+		return nil, cmp.Or(provider.Classified(err), fsapi.Wrap(provider.KindOfFailure(err), err, "no answer"))
 	}
 	if resp.StatusCode < 300 || resp.StatusCode == http.StatusPermanentRedirect {
 		return resp, nil
 	}
 	defer resp.Body.Close()
 	body, _ := io.ReadAll(io.LimitReader(resp.Body, 2048)) // a partial message will do
-	return nil, provider.WithRetryAfter(&responseError{resp.StatusCode, strings.Join(strings.Fields(string(body)), " ")}, resp.StatusCode, resp.Header)
+	err = &responseError{resp.StatusCode, strings.Join(strings.Fields(string(body)), " ")}
+	switch {
+	case resp.StatusCode == http.StatusUnauthorized && b.tokens != nil: // the next attempt gets a new token
+		b.tokens.Expire()
+		err = provider.RenewalError(err)
+	case resp.StatusCode == http.StatusBadRequest && provider.BlamesRequest(parseDocument(body).reason()) && !bytes.Contains(body, []byte("CRC32C")):
+		err = provider.Rejected(err)
+	}
+	return nil, provider.WithRetryAfter(err, resp.StatusCode, resp.Header)
 }
 
-// responseError is a response with an error status.
+// responseError is a verified response with an error status.
 type responseError struct {
 	status int
 	body   string
@@ -90,13 +92,7 @@ type responseError struct {
 
 // Error implements error.
 func (r *responseError) Error() string {
-	var reply struct {
-		Error struct{ Message string }
-	}
-	if err := json.Unmarshal([]byte(r.body), &reply); err == nil && reply.Error.Message != "" {
-		return http.StatusText(r.status) + ": " + reply.Error.Message
-	}
-	return http.StatusText(r.status) + ": " + r.body
+	return http.StatusText(r.status) + ": " + cmp.Or(parseDocument([]byte(r.body)).Error.Message, r.body)
 }
 
 // Unwrap returns the fsapi.Kind. Google uses status 403 for some rate limits as well as for missing permissions.
@@ -106,6 +102,9 @@ func (r *responseError) Unwrap() error {
 	}
 	if r.status == http.StatusNotFound && strings.Contains(r.body, "bucket does not exist") {
 		return fsapi.NoDevice
+	}
+	if r.status == http.StatusNotFound || r.status == http.StatusGone {
+		return fsapi.NotExist
 	}
 	return provider.KindOfStatus(r.status)
 }
@@ -162,27 +161,15 @@ func (b *bucket) Get(ctx context.Context, key string, off, n int64) (io.ReadClos
 	}
 	req.Header.Set("Range", "bytes="+strconv.FormatInt(off, 10)+"-"+strconv.FormatInt(off+n-1, 10))
 	resp, err := b.do(req) //nolint:bodyclose // the caller closes it
-	// The offset is at or beyond the end of the object.
-	if status(err) == http.StatusRequestedRangeNotSatisfiable {
-		o, _, err := b.Head(ctx, key)
-		return nil, o, err
+	if status(err) == http.StatusRequestedRangeNotSatisfiable || provider.Inconclusive(err) {
+		return provider.NoDownload(ctx, b, key, off, err)
 	}
 	if err != nil {
 		return nil, object.Object{}, err
 	}
 	o := object.Object{Key: key, Version: object.Version(resp.Header.Get("X-Goog-Generation"))}
 	o.Modified, _ = http.ParseTime(resp.Header.Get("Last-Modified")) // zero if unknown
-	body, size, err := provider.RangeBody(provider.RangeResponse{
-		Status: resp.StatusCode, ContentRange: resp.Header.Get("Content-Range"), Length: resp.ContentLength, Body: resp.Body,
-	}, off)
-	if o.Size = size; err == nil && o.Version == "" {
-		body.Close()
-		err = fsapi.Errorf(fsapi.IO, "the answer lacks the generation")
-	}
-	if err != nil {
-		return nil, o, err
-	}
-	return body, o, nil
+	return provider.Download(ctx, b, resp, o, off)
 }
 
 // Head implements provider.API.
@@ -199,7 +186,7 @@ func (b *bucket) Head(ctx context.Context, key string) (object.Object, provider.
 
 // conditions returns the query parameters of a write under c. Generation 0 matches only a missing object.
 func conditions(c object.Condition) url.Values {
-	v := url.Values{"fields": {fields}}
+	v := url.Values{"fields": {fields + ",crc32c"}}
 	if c.Absent() {
 		v.Set("ifGenerationMatch", "0")
 	} else if c.Version() != "" {
@@ -240,11 +227,12 @@ func (b *bucket) Put(ctx context.Context, key string, body *io.SectionReader, o 
 	}
 	req.ContentLength = int64(len(head)+len(tail)) + body.Size()
 	req.Header.Set("Content-Type", "multipart/related; boundary="+boundary)
-	resp, err := b.do(req) //nolint:bodyclose // decodeVersion closes it
+	resp, err := b.do(req) //nolint:bodyclose // receipt closes it
 	if err != nil {
 		return "", bucketError(err)
 	}
-	return decodeVersion(resp)
+	r.Size = strconv.FormatInt(body.Size(), 10)
+	return b.receipt(ctx, resp, r, o.Cond)
 }
 
 // uploadURL returns the bucket's upload endpoint.
@@ -257,20 +245,29 @@ func (b *bucket) resource(key string, o provider.PutOptions) resource {
 	return resource{Name: key, StorageClass: o.Class, Metadata: map[string]string{markName: string(o.Mark)}}
 }
 
-// decodeVersion returns the generation in the response to a write, and closes its body.
-func decodeVersion(resp *http.Response) (object.Version, error) {
-	var r resource
-	if err := decode(resp, &r); err != nil {
+// receipt returns the generation in the response to a write, and closes its body. The stored object must have the name, size
+// and checksum of want. Google refuses to store any other, but an emulator may not.
+func (b *bucket) receipt(ctx context.Context, resp *http.Response, want resource, c object.Condition) (object.Version, error) {
+	var got resource
+	switch err := decode(resp, &got); {
+	case err != nil:
 		return "", err
+	case got.Name != want.Name || got.CRC32C == "":
+		return "", provider.Unverified(resp)
+	case got.Size == want.Size && got.CRC32C == want.CRC32C:
+		return object.Version(got.Generation), nil
 	}
-	o, err := r.object()
-	return o.Version, err
+	if c.Absent() && got.Metadata[markName] == want.Metadata[markName] { // it has replaced nothing, and would block the next upload
+		_ = b.call(ctx, http.MethodDelete, b.objectURL(got.Name), url.Values{"ifGenerationMatch": {got.Generation}}, nil) // the write fails either way
+	}
+	// A retry would find the write's mark, and take that for success.
+	return "", provider.Final(fsapi.Errorf(fsapi.IO, "the upload was changed on its way: the provider got %s bytes with the checksum %s", got.Size, got.CRC32C))
 }
 
 // Delete implements provider.API.
 func (b *bucket) Delete(ctx context.Context, keys []string) error {
 	for _, key := range keys {
-		if err := b.call(ctx, http.MethodDelete, b.objectURL(key), nil, nil); err != nil && status(err) != http.StatusNotFound {
+		if err := b.call(ctx, http.MethodDelete, b.objectURL(key), nil, nil); err != nil && !errors.Is(err, fsapi.NotExist) {
 			return err
 		}
 	}
@@ -279,7 +276,7 @@ func (b *bucket) Delete(ctx context.Context, keys []string) error {
 
 // List implements provider.API. startOffset is inclusive.
 func (b *bucket) List(ctx context.Context, prefix, after, token string) (provider.Page, error) {
-	query := url.Values{"fields": {"nextPageToken,items(md5Hash," + fields + ")"}, "prefix": {prefix}, "maxResults": {"1000"}}
+	query := url.Values{"fields": {"kind,nextPageToken,items(md5Hash," + fields + ")"}, "prefix": {prefix}, "maxResults": {"1000"}}
 	if after != "" {
 		query.Set("startOffset", after)
 	}

@@ -3,7 +3,9 @@ package gcs_test
 import (
 	"bytes"
 	"crypto/sha256"
+	"encoding/base64"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -17,6 +19,8 @@ import (
 	"github.com/strakefs/strake/internal/backend/object/objecttest"
 	"github.com/strakefs/strake/internal/backend/object/provider"
 	"github.com/strakefs/strake/internal/core/backoff"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/test/servers"
 )
 
 // session is a server of one resumable upload, as Google describes it. It breaks
@@ -32,12 +36,18 @@ type session struct {
 	breaks  func(request, length int) (keep int, answer bool)
 }
 
+func (s *session) checksum() string {
+	h := crc32.New(crc32.MakeTable(crc32.Castagnoli))
+	h.Write(s.stored)
+	return base64.StdEncoding.EncodeToString(h.Sum(nil))
+}
+
 // ServeHTTP implements http.Handler.
 func (s *session) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if r.Method == http.MethodPost {
-		w.Header().Set("Location", "http://"+r.Host+"/session")
+		w.Header().Set("Location", "http://"+r.Host+"/session?upload_id=1")
 		return
 	}
 	span, total, _ := strings.Cut(strings.TrimPrefix(r.Header.Get("Content-Range"), "bytes "), "/")
@@ -60,13 +70,17 @@ func (s *session) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if size, err := strconv.Atoi(total); err == nil && len(s.stored) == size {
 		s.done = true
+		if got := r.Header.Get("X-Goog-Hash"); got != "crc32c="+s.checksum() {
+			s.t.Errorf("the last request has the checksum %q, want %s", got, s.checksum())
+		}
 	}
 	switch {
 	case !answer:
 		panic(http.ErrAbortHandler) // the connection breaks
 	case s.done:
-		fmt.Fprintf(w, `{"name":"x","size":"%d","generation":"7"}`, len(s.stored))
+		fmt.Fprintf(w, `{"name":"x","size":"%d","generation":"7","crc32c":%q}`, len(s.stored), s.checksum())
 	default:
+		w.Header().Set("X-Guploader-Uploadid", "1")
 		if len(s.stored) > 0 {
 			w.Header().Set("Range", fmt.Sprintf("bytes=0-%d", len(s.stored)-1))
 		}
@@ -112,5 +126,27 @@ func TestResumes(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// TestFlippedBit changes a bit of a large upload on its way to a server that stores it nonetheless.
+func TestFlippedBit(t *testing.T) {
+	srv := servers.GCS(t)
+	srv.Bucket(t, "bucket")
+	isPart := func(r *http.Request) bool { return r.Method == http.MethodPut }
+	endpoint := srv.Like(t, servers.First(1, isPart, func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		body, _ := io.ReadAll(r.Body)
+		body[0] ^= 1
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		next.ServeHTTP(w, r)
+	}))
+	s := opened(t, gcs.Options{Bucket: "bucket", Endpoint: endpoint, Options: provider.Options{PartSize: 256 << 10}})
+	defer s.Close()
+	data := objecttest.Bytes(1, 600<<10)
+	if _, err := object.PutInParts(t.Context(), s, "x", data, object.IfAbsent()); fsapi.FailureOf(err) != fsapi.FailureUnavailable {
+		t.Errorf("the changed upload: %v", err)
+	}
+	if _, err := object.PutInParts(t.Context(), s, "x", data, object.IfAbsent()); err != nil {
+		t.Errorf("the next upload: %v", err)
 	}
 }

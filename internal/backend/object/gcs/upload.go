@@ -21,10 +21,13 @@ import (
 type upload struct {
 	b       *bucket
 	session string // URL
+	key     string
+	opts    provider.PutOptions
 
 	stored int64             // bytes that the service has acknowledged
 	size   int64             // bytes in all parts so far, including last
-	unsure bool              // the latest request failed, so the service may have more than stored
+	sum    provider.Checksum // of those bytes
+	unsure bool              // the latest request was not acknowledged, so the service may have more than stored
 	last   *io.SectionReader // the deferred final part, or nil
 	next   int               // number of the next part
 }
@@ -50,10 +53,7 @@ func (b *bucket) Begin(ctx context.Context, key string, o provider.PutOptions) (
 	if err := decode(resp, nil); err != nil {
 		return nil, err
 	}
-	if session == "" {
-		return nil, fsapi.Errorf(fsapi.IO, "the answer lacks the session's Location")
-	}
-	return &upload{b: b, session: session}, nil
+	return &upload{b: b, session: session, key: key, opts: o}, nil
 }
 
 // Part implements provider.Upload.
@@ -62,6 +62,9 @@ func (u *upload) Part(ctx context.Context, n int, body *io.SectionReader) error 
 	case u.last != nil || n > u.next:
 		return fsapi.Errorf(fsapi.Invalid, "part %d out of order", n)
 	case n == u.next:
+		if err := u.sum.Add(body); err != nil {
+			return err
+		}
 		u.next++
 		u.size += body.Size()
 	}
@@ -73,10 +76,14 @@ func (u *upload) Part(ctx context.Context, n int, body *io.SectionReader) error 
 	if err != nil {
 		return err
 	}
+	if resp.StatusCode != http.StatusPermanentRedirect { // the upload has ended early, so no size is right
+		_, err = u.b.receipt(ctx, resp, u.b.resource(u.key, u.opts), u.opts.Cond)
+		return err
+	}
 	return decode(resp, nil)
 }
 
-// Complete implements provider.Upload.
+// Complete implements provider.Upload. It sends the CRC32C of all parts for the service to verify.
 func (u *upload) Complete(ctx context.Context, _ int) (object.Version, error) {
 	last := u.last
 	if last == nil {
@@ -90,7 +97,9 @@ func (u *upload) Complete(ctx context.Context, _ int) (object.Version, error) {
 		resp.Body.Close()
 		return "", fsapi.Errorf(fsapi.IO, "the upload of %d bytes is not complete", u.size)
 	}
-	return decodeVersion(resp)
+	want := u.b.resource(u.key, u.opts)
+	want.Size, want.CRC32C = strconv.FormatInt(u.size, 10), u.sum.String()
+	return u.b.receipt(ctx, resp, want, u.opts.Cond)
 }
 
 // send uploads the bytes of the latest part, body, that the service has not acknowledged. After a failed
@@ -107,8 +116,9 @@ func (u *upload) send(ctx context.Context, body *io.SectionReader, total string)
 	start := u.size - body.Size()
 	for {
 		lack := u.size - u.stored
-		if u.stored < start {
-			return nil, fsapi.Errorf(fsapi.Corrupt, "the provider has lost bytes it had: %d of %d", u.stored, start)
+		if u.stored < start || lack < 0 {
+			u.unsure = true
+			return nil, fsapi.Errorf(fsapi.IO, "the provider acknowledges %d bytes, not %d to %d", u.stored, start, u.size)
 		}
 		if lack == 0 && total == "*" {
 			return &http.Response{StatusCode: http.StatusPermanentRedirect, Body: http.NoBody}, nil
@@ -124,6 +134,7 @@ func (u *upload) send(ctx context.Context, body *io.SectionReader, total string)
 		}
 		resp.Body.Close()
 		if u.stored <= before {
+			u.unsure = true
 			return nil, fsapi.Errorf(fsapi.IO, "the provider takes none of %d bytes", lack)
 		}
 	}
@@ -139,12 +150,14 @@ func (u *upload) put(ctx context.Context, body *io.SectionReader, contentRange s
 		req.Body, req.ContentLength = io.NopCloser(body), body.Size()
 	}
 	req.Header.Set("Content-Range", contentRange)
+	if !strings.HasSuffix(contentRange, "/*") { // any request with the total size may be the last
+		req.Header.Set("X-Goog-Hash", "crc32c="+u.sum.String())
+	}
 	u.unsure = true
 	resp, err := u.b.do(req)
 	if err != nil {
 		return nil, err
 	}
-	u.unsure = false
 	if resp.StatusCode == http.StatusPermanentRedirect {
 		u.stored, err = parseReceived(resp.Header.Get("Range"))
 	}
@@ -152,6 +165,7 @@ func (u *upload) put(ctx context.Context, body *io.SectionReader, contentRange s
 		resp.Body.Close()
 		return nil, err
 	}
+	u.unsure = resp.StatusCode != http.StatusPermanentRedirect
 	return resp, nil
 }
 

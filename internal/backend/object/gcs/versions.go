@@ -18,6 +18,9 @@ type settings struct {
 	Lifecycle  struct{ Rule []lifecycleRule }
 }
 
+// settingsFields selects the settings. Without the kind, the response could be the {} that anybody sends.
+const settingsFields = "kind,versioning,lifecycle"
+
 type lifecycleRule struct {
 	Action    struct{ Type string }
 	Condition struct {
@@ -28,7 +31,7 @@ type lifecycleRule struct {
 }
 
 func (b *bucket) settings(ctx context.Context) (s settings, err error) {
-	err = b.call(ctx, http.MethodGet, b.host+"/storage/v1/b/"+url.PathEscape(b.name), url.Values{"fields": {"versioning,lifecycle"}}, &s)
+	err = b.call(ctx, http.MethodGet, b.host+"/storage/v1/b/"+url.PathEscape(b.name), url.Values{"fields": {settingsFields}}, &s)
 	return s, err
 }
 

@@ -205,6 +205,9 @@ func testRequests(t *testing.T, s *suite) {
 		Puts: before.Puts + 1, Gets: before.Gets + 1, Heads: before.Heads + 1, Lists: before.Lists + 1, Deletes: before.Deletes + 1,
 		Sent: before.Sent + 1000, Read: before.Read + 100,
 	}
+	if s.caps.BareDeletes {
+		want.Gets++
+	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("requests: %s", diff)
 	}

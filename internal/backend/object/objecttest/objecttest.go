@@ -33,6 +33,8 @@ type Capabilities struct {
 	Billed bool
 	// Whole is set if objects of a few parts are sent in one request.
 	Whole bool
+	// BareDeletes is set if the response to a deletion has no proof of its origin, so that a read must confirm it.
+	BareDeletes bool
 }
 
 // All returns the capabilities of a store that enforces every condition.

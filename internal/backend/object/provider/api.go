@@ -1,15 +1,15 @@
 // Package provider implements object.Store on top of API, the thin request layer that each provider supplies.
 //
 // It owns: the logic that all providers share, namely key prefixes, retries (including those of conditional
-// writes), multipart and buffered uploads, batch deletion, pagination, rate limiting, request counts and
-// shutdown. It must not know any particular provider.
+// writes), multipart and buffered uploads, batch deletion, pagination, rate limiting, request counts, the
+// verification of responses, the renewal of credentials and shutdown. It must not know any particular provider.
 //
 // Locks: Store.mu is never held during a request. writer.mu is held throughout each call of a writer, including
 // its waits for an upload slot or for memory. Store.mu and Memory.mu are taken after writer.mu, and are not
 // held while waiting.
 //
 // Goroutines: one for each part in flight, at most Options.Parallel per Store. Commit, Abort and Close wait for
-// them.
+// them. Credentials starts one for each renewal.
 package provider
 
 import (
@@ -23,7 +23,7 @@ import (
 
 // API sends requests to one bucket of a provider. It is safe for concurrent use. Each method makes one attempt
 // and returns the error kinds of object.Store; Store adds the names of the store and the key. Keys include the
-// store's prefix. Request bodies must be sent through PaceBody or PaceRequest.
+// store's prefix. HTTP requests must be sent through NewClient, and other bodies through PaceBody.
 type API interface {
 	// Traits returns the bucket's fixed properties. It does no I/O.
 	Traits() Traits
@@ -35,7 +35,7 @@ type API interface {
 	// Put writes a whole object.
 	Put(ctx context.Context, key string, body *io.SectionReader, o PutOptions) (object.Version, error)
 	// Delete removes at most Traits.DeleteBatch keys, and ignores missing ones. If it returns ErrOneByOne,
-	// nothing was removed.
+	// the keys must be deleted singly.
 	Delete(ctx context.Context, keys []string) error
 	// List returns one page of objects, in byte order or in the order of a directory walk. It starts at the
 	// first key after `after`, or earlier if the provider cannot start there. token is Next of the previous

@@ -45,11 +45,28 @@ func (b *batches) start(keys []string) {
 
 // delete sends one delete request, with retries.
 func (b *batches) delete(keys []string) error {
-	err := b.s.request(b.ctx, &b.s.counts.deletes, func(ctx context.Context) error { return b.s.api.Delete(ctx, keys) })
+	err := b.s.request(b.ctx, &b.s.counts.deletes, func(ctx context.Context) error {
+		err := b.s.api.Delete(ctx, keys)
+		if len(keys) == 1 && Inconclusive(err) && b.s.isAbsent(ctx, keys[0]) { // a bare 204 is all that some services send
+			return nil
+		}
+		return err
+	})
 	if errors.Is(err, fsapi.NotExist) {
 		return nil
 	}
 	return err
+}
+
+// isAbsent reports whether the service confirms that a key, with its prefix, has no object. Unlike the response to a HEAD,
+// that to a GET has an error code.
+func (s *Store) isAbsent(ctx context.Context, key string) bool {
+	s.counts.gets.Add(1)
+	body, _, err := s.api.Get(ctx, key, 0, 1)
+	if err == nil && body != nil {
+		body.Close()
+	}
+	return errors.Is(err, fsapi.NotExist)
 }
 
 // deleteEach deletes the keys of a rejected batch one at a time.

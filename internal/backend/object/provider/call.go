@@ -30,7 +30,7 @@ func (c *Counts) Requests() object.Requests {
 	}
 }
 
-// AddGet counts a GET of a small object that another machine has made.
+// AddGet counts a GET of a small object that no Store has counted, such as that of another machine.
 func (c *Counts) AddGet() { c.gets.Add(1) }
 
 func (c *Counts) addRead(ctx context.Context, n int) {
@@ -87,6 +87,9 @@ func (s *Store) requestOnce(ctx context.Context, counter *atomic.Int64, call fun
 // retryable reports whether another attempt within seconds may do better. A missing bucket is more often a wrong name,
 // which should be reported at once. A directory on a soft mount reports a lost reply as a media error.
 func retryable(err error) bool {
+	if _, final := errors.AsType[finalError](err); final {
+		return false
+	}
 	return fsapi.FailureOf(err) == fsapi.FailureUnavailable && fsapi.KindOf(err) != fsapi.NoDevice || fsapi.IsMediaError(err)
 }
 

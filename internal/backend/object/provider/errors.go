@@ -6,22 +6,22 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // KindOfStatus returns the error kind for an HTTP status (RFC 9110, section 15). It is the fallback for
-// responses without a known error code.
+// verified responses without a known error code. An unknown status is an outage, and so is 404: only a code tells what is missing.
 func KindOfStatus(status int) fsapi.Kind {
 	switch status {
 	case http.StatusUnauthorized:
 		return fsapi.Unauthorized
 	case http.StatusForbidden:
 		return fsapi.Access
-	case http.StatusNotFound, http.StatusGone:
-		return fsapi.NotExist
 	case http.StatusRequestTimeout, http.StatusGatewayTimeout:
 		return fsapi.TimedOut
 	case http.StatusConflict:
@@ -37,10 +37,41 @@ func KindOfStatus(status int) fsapi.Kind {
 	case http.StatusRequestEntityTooLarge:
 		return fsapi.TooBig
 	}
-	if status >= 300 && status < 500 { // a redirect means a wrong region or endpoint
-		return fsapi.Invalid
-	}
 	return fsapi.IO
+}
+
+// tryLater reports whether a status asks the client to try again later.
+func tryLater(status int) bool {
+	return status >= http.StatusInternalServerError || status == http.StatusTooManyRequests || status == http.StatusRequestTimeout
+}
+
+// IsRefusal reports whether services use a status for wrong credentials or a wrong date.
+func IsRefusal(status int) bool {
+	return status == http.StatusBadRequest || status == http.StatusUnauthorized || status == http.StatusForbidden
+}
+
+// finalError is an outage that repeating the same request within seconds cannot end.
+type finalError struct {
+	error
+	rejected bool
+}
+
+// Unwrap returns the original error.
+func (f finalError) Unwrap() error { return f.error }
+
+// Is reports whether target is object.ErrRejected, and applies.
+func (f finalError) Is(target error) bool { return f.rejected && target == object.ErrRejected }
+
+// Final marks a transient error that Store must return without retrying the request.
+func Final(err error) error { return finalError{error: err} }
+
+// Rejected is Final for an error that also matches object.ErrRejected.
+func Rejected(err error) error { return finalError{err, true} }
+
+// BlamesRequest reports whether an error code calls the request itself wrong, as InvalidArgument and UnsupportedHeader do.
+func BlamesRequest(code string) bool {
+	words := []string{"invalid", "illegal", "malformed", "missing", "required", "supported"}
+	return slices.ContainsFunc(words, func(word string) bool { return strings.Contains(strings.ToLower(code), word) })
 }
 
 // ArchivedText is the advice that accompanies fsapi.Archived.
@@ -106,6 +137,13 @@ func ClockSkew(header http.Header) time.Duration {
 		return off
 	}
 	return 0
+}
+
+// Misdated reports whether a request may have been refused for its date, signed. The clocks may agree by now: an offset
+// that was learned earlier is wrong once either of them is corrected.
+func Misdated(resp *http.Response, signed time.Time) bool {
+	at, err := http.ParseTime(resp.Header.Get("Date"))
+	return err == nil && IsRefusal(resp.StatusCode) && at.Sub(signed).Abs() > clockTolerance
 }
 
 // ClockText returns advice that names clock skew as a possible cause of a rejection, or "" if off is 0.

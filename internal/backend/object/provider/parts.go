@@ -88,24 +88,38 @@ func joinParts(full []part, last part) (all part) {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// CRC32C returns the checksum of the whole body in the form that S3 and Google use: big-endian, in base64 (RFC
-// 3720, section 12.1, gives the polynomial). It does not move the body's offset. It returns fsapi.Invalid if
-// the body cannot be read.
-func CRC32C(body *io.SectionReader) (string, error) {
-	sum := uint32(0)
+// Checksum is the CRC32C (RFC 3720, section 12.1) of a sequence of bodies. The zero value is that of no bytes.
+type Checksum uint32
+
+// Add appends the whole body, without moving its offset. It returns fsapi.Invalid if the body cannot be read.
+func (c *Checksum) Add(body *io.SectionReader) error {
 	r, off, n := body.Outer()
 	if p, ok := r.(*part); ok && off == 0 && n == p.size { // no byte needs to be copied
 		for _, piece := range p.pieces {
-			sum = crc32.Update(sum, castagnoli, piece)
+			_, _ = c.Write(piece)
 		}
-	} else {
-		h := crc32.New(castagnoli)
-		if _, err := io.Copy(h, io.NewSectionReader(body, 0, body.Size())); err != nil {
-			return "", fsapi.Errorf(fsapi.Invalid, "read the body: %v", err)
-		}
-		sum = h.Sum32()
+	} else if _, err := io.Copy(c, io.NewSectionReader(body, 0, body.Size())); err != nil {
+		return fsapi.Errorf(fsapi.Invalid, "read the body: %v", err)
 	}
-	return base64.StdEncoding.EncodeToString(binary.BigEndian.AppendUint32(nil, sum)), nil
+	return nil
+}
+
+// Write appends p. It never fails.
+func (c *Checksum) Write(p []byte) (int, error) {
+	*c = Checksum(crc32.Update(uint32(*c), castagnoli, p))
+	return len(p), nil
+}
+
+// String returns the form that S3 and Google use: big-endian, in base64.
+func (c *Checksum) String() string {
+	return base64.StdEncoding.EncodeToString(binary.BigEndian.AppendUint32(nil, uint32(*c)))
+}
+
+// CRC32C returns the Checksum of one body, with the error of Checksum.Add.
+func CRC32C(body *io.SectionReader) (string, error) {
+	var sum Checksum
+	err := sum.Add(body)
+	return sum.String(), err
 }
 
 // free releases the buffers. No request may still be reading them.

@@ -385,13 +385,13 @@ func TestOrder(t *testing.T) {
 }
 
 func TestKindOfStatus(t *testing.T) {
-	transient := map[int]bool{408: true, 409: true, 429: true, 500: true, 502: true, 503: true, 504: true}
+	final := map[int]bool{401: true, 403: true, 405: true, 412: true, 413: true, 501: true, 507: true}
 	for status := 300; status < 600; status++ {
 		if http.StatusText(status) == "" {
 			continue
 		}
 		kind := provider.KindOfStatus(status)
-		if want := transient[status] || status > 504 && status != 507; (fsapi.FailureOf(kind) == fsapi.FailureUnavailable) != want {
+		if want := !final[status]; (fsapi.FailureOf(kind) == fsapi.FailureUnavailable) != want {
 			t.Errorf("%d is %q: transient is %v", status, kind, !want)
 		}
 	}

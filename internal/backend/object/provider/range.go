@@ -1,12 +1,14 @@
 package provider
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net/http"
 	"strconv"
 	"strings"
 
+	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -16,6 +18,38 @@ type RangeResponse struct {
 	ContentRange string        // header; empty: none
 	Length       int64         // of the body in bytes; negative if unknown
 	Body         io.ReadCloser // may be nil
+}
+
+// Download returns the results of API.Get for a successful response, which is about the object o. It sets the size of o. A
+// body that does not say which part it is counts as the whole object only if api.Head agrees. On error the body is closed.
+func Download(ctx context.Context, api API, resp *http.Response, o object.Object, off int64) (io.ReadCloser, object.Object, error) {
+	a := RangeResponse{Status: resp.StatusCode, ContentRange: resp.Header.Get("Content-Range"), Length: resp.ContentLength, Body: resp.Body}
+	body, size, err := RangeBody(a, off)
+	if err != nil {
+		return nil, object.Object{}, err
+	}
+	if o.Size = size; a.ContentRange != "" {
+		return body, o, nil
+	}
+	whole, _, err := api.Head(ctx, o.Key)
+	if err == nil && whole.Size != size {
+		err = fsapi.Errorf(fsapi.IO, "the answer has %d of %d bytes, and does not tell which: a proxy on the way may be at fault", size, whole.Size)
+	}
+	if err != nil {
+		body.Close()
+		return nil, object.Object{}, err
+	}
+	return body, o, nil
+}
+
+// NoDownload returns the results of API.Get for a response that suggests a missing object, or an offset at or beyond its
+// end. It asks api.Head, and returns cause, which must be transient, if there are bytes to read after all.
+func NoDownload(ctx context.Context, api API, key string, off int64, cause error) (io.ReadCloser, object.Object, error) {
+	o, _, err := api.Head(ctx, key)
+	if err == nil && off < o.Size {
+		return nil, object.Object{}, cause
+	}
+	return nil, o, err
 }
 
 // RangeBody returns the response body positioned at offset off of the object, and the object's total size. A
@@ -31,7 +65,7 @@ func RangeBody(a RangeResponse, off int64) (body io.ReadCloser, size int64, err 
 			a.Body.Close()
 		}
 	}()
-	if a.Status == http.StatusPartialContent {
+	if a.Status == http.StatusPartialContent || a.ContentRange != "" {
 		first, size, err := contentRange(a.ContentRange)
 		if err == nil && (first != off || size < off) { // size == off is valid: some services send an empty range
 			err = fsapi.Errorf(fsapi.IO,

@@ -222,7 +222,7 @@ func newMark() Mark {
 // write runs call, which creates an object, with retries. An attempt without a response has an unknown outcome.
 // It may have succeeded, or its rejection may have been lost, since a service can close the connection on a
 // body that it has not read. So write checks the object's mark before it repeats a conditional write, and
-// before it reports a failed condition.
+// before it reports a failed condition. The mark also stands in for a receipt that the response lacks.
 func (s *Store) write(
 	ctx context.Context, key string, o PutOptions, body payload, call func(context.Context) (object.Version, error),
 ) (v object.Version, err error) {
@@ -243,8 +243,8 @@ func (s *Store) write(
 			v, err = call(ctx)
 			return err
 		})
-		if errors.Is(err, fsapi.Precondition) || errors.Is(err, fsapi.NotExist) {
-			// The cause may be this very write: an earlier attempt arrived late, or a proxy sent it twice.
+		if errors.Is(err, fsapi.Precondition) || errors.Is(err, fsapi.NotExist) || lacksReceipt(err) {
+			// This very write may have succeeded, also if an earlier attempt arrived late, or a proxy sent it twice.
 			outcomeUnknown = true
 			if err := check(); done || err != nil {
 				return err
@@ -262,7 +262,7 @@ func (s *Store) checkOutcome(ctx context.Context, key string, o PutOptions) (v o
 	obj, mark, err := s.api.Head(ctx, s.prefix+key)
 	switch {
 	case errors.Is(err, fsapi.NotExist):
-		if o.Cond.Version() != "" {
+		if o.Cond.Version() != "" && s.isAbsent(ctx, s.prefix+key) { // to a HEAD, a missing bucket looks the same
 			return "", true, fsapi.Errorf(fsapi.Precondition, "there is no object")
 		}
 		return "", false, nil

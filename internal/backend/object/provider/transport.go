@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 const (
@@ -41,9 +39,4 @@ func limitUnsent(_, _ string, c syscall.RawConn) error {
 	return c.Control(func(fd uintptr) {
 		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, maxUnsent) // some sandboxes lack it
 	})
-}
-
-// Unavailable reports whether a response, which may be nil, asks the client to try again later.
-func Unavailable(r *http.Response) bool {
-	return r != nil && fsapi.FailureOf(KindOfStatus(r.StatusCode)) == fsapi.FailureUnavailable && r.StatusCode >= http.StatusBadRequest
 }

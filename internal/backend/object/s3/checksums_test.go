@@ -107,14 +107,18 @@ func random(n int) []byte {
 	return b
 }
 
+// uploadResult does for the beginning and the end of an upload.
+const uploadResult = "<CompleteMultipartUploadResult><UploadId>u</UploadId><ETag>1</ETag></CompleteMultipartUploadResult>"
+
 // unaware is a service that takes everything, keeps nothing and has not heard of
 // checksums.
 func unaware(t *testing.T) string {
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		w.Header().Set("ETag", `"1"`)
+		w.Header().Set("X-Amz-Request-Id", "1")
 		if r.Method == http.MethodPost {
-			fmt.Fprint(w, "<Result><UploadId>u</UploadId><ETag>1</ETag></Result>")
+			fmt.Fprint(w, uploadResult)
 		}
 	}))
 	t.Cleanup(srv.Close)
@@ -144,8 +148,9 @@ func TestRefusedChecksum(t *testing.T) {
 					}
 				}
 				w.Header().Set("ETag", `"1"`)
+				w.Header().Set("X-Amz-Request-Id", "1")
 				if r.Method == http.MethodPost {
-					fmt.Fprint(w, "<Result><UploadId>u</UploadId><ETag>1</ETag></Result>")
+					fmt.Fprint(w, uploadResult)
 				}
 			}))
 			b := newBetween(t, srv.URL)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -14,13 +13,16 @@ import (
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
 	"github.com/strakefs/strake/internal/backend/object/provider"
+	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // retryer leaves ordinary retries to provider.Store. It lets the SDK repeat a request only if the rejection
-// shows how to correct it: by signing with the server's time, or by using another region or addressing style.
+// shows how to correct it: by signing with the server's time or new credentials, or by using another region or
+// addressing style.
 type retryer struct {
 	aws.NopRetryer
-	resolver *endpointResolver
+	resolver    *endpointResolver
+	credentials aws.CredentialsProvider
 }
 
 // MaxAttempts implements aws.Retryer.
@@ -28,24 +30,26 @@ func (retryer) MaxAttempts() int { return 4 }
 
 // IsErrorRetryable implements aws.Retryer.
 func (o retryer) IsErrorRetryable(err error) bool {
-	return o.resolver.learn(err) || clockSkew(err) != 0
+	kind := fsapi.KindOf(classify(err))
+	if c, ok := o.credentials.(*renewingCredentials); ok && (isExpired(code(err)) || kind == fsapi.Unauthorized) { // MinIO forgets an expired key
+		c.Expire()
+		return true
+	}
+	return o.resolver.learn(err) || isMisdated(err) && kind != fsapi.NoSpace // the date of a slow upload is old, too
 }
 
 // RetryDelay implements aws.Retryer.
 func (retryer) RetryDelay(int, error) (time.Duration, error) { return 0, nil }
 
-// clockSkew returns how far the server's clock is ahead if that may have caused err, and otherwise 0. It goes
-// by the status, because the response to a HEAD has no error code.
-func clockSkew(err error) time.Duration {
-	var resp *smithyhttp.ResponseError
-	if !errors.As(err, &resp) || resp.Response == nil || resp.Response.Response == nil {
-		return 0
+// isMisdated reports whether the request may have been refused for its date. It also goes by the status, because services
+// use different codes, and the response to a HEAD has none.
+func isMisdated(err error) bool {
+	resp, ok := errors.AsType[*smithyhttp.ResponseError](err)
+	if !ok || resp.Response == nil || resp.Response.Response == nil || resp.Response.Request == nil {
+		return false
 	}
-	switch resp.HTTPStatusCode() {
-	case http.StatusBadRequest, http.StatusUnauthorized, http.StatusForbidden:
-		return provider.ClockSkew(resp.Response.Header)
-	}
-	return 0
+	signed, _ := time.Parse("20060102T150405Z", resp.Response.Request.Header.Get("X-Amz-Date")) // the SDK has written it
+	return code(err) == "RequestTimeTooSkewed" || provider.Misdated(resp.Response.Response, signed)
 }
 
 // signer excludes Accept-Encoding from the signature. Proxies, including Google's, rewrite that header, which
@@ -66,15 +70,6 @@ func (s signer) SignHTTP(
 	return err
 }
 
-// pacedClient paces bodies where they are read for the wire, after they were read for the signature.
-type pacedClient struct{ s3.HTTPClient }
-
-// Do implements s3.HTTPClient.
-func (c pacedClient) Do(r *http.Request) (*http.Response, error) {
-	provider.PaceRequest(r)
-	return c.HTTPClient.Do(r)
-}
-
 // normalizeLastModified adds middleware that rewrites Last-Modified in the format that the SDK parses, or
 // removes it. An unparsable time must not make an object unreadable.
 func normalizeLastModified(stack *middleware.Stack) error {
@@ -93,32 +88,4 @@ func normalizeLastModified(stack *middleware.Stack) error {
 		return out, metadata, err
 	}
 	return stack.Deserialize.Insert(middleware.DeserializeMiddlewareFunc("ReadableTimes", read), "OperationDeserializer", middleware.After)
-}
-
-// fileAge is how long credentials from a file are cached.
-var fileAge = time.Minute // changed by tests only
-
-// fileCredentials reloads the shared credentials files periodically, whereas the SDK reads them only once.
-// Login tools and administrators rotate the keys in them.
-type fileCredentials struct {
-	last aws.Credentials // fallback if the files cannot be read; the SDK serializes calls of Retrieve
-	load func(context.Context) (aws.Credentials, error)
-}
-
-// fromFile reports whether c is a static key from the shared files.
-func fromFile(c aws.Credentials) bool {
-	return !c.CanExpire && strings.HasPrefix(c.Source, "SharedConfigCredentials")
-}
-
-// Retrieve implements aws.CredentialsProvider.
-func (f *fileCredentials) Retrieve(ctx context.Context) (aws.Credentials, error) {
-	c, err := f.load(ctx)
-	if err != nil {
-		c = f.last
-	}
-	f.last = c
-	if !c.CanExpire {
-		c.CanExpire, c.Expires = true, time.Now().Add(fileAge)
-	}
-	return c, nil
 }

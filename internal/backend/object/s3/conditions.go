@@ -39,7 +39,11 @@ func (b *bucket) conditional(
 		return write(preconditionsOf(c, false))
 	}
 	// MinIO ignores If-Match if there is no object. These writes are rare, so a lookup costs little.
-	if _, _, err := b.Head(ctx, key); errors.Is(err, fsapi.NotExist) {
+	_, _, err := b.Head(ctx, key)
+	if errors.Is(err, fsapi.NotExist) { // or the bucket is missing, which must not fence the writer
+		_, _, err = b.headByGet(ctx, key, aws.String(firstByte))
+	}
+	if errors.Is(err, fsapi.NotExist) {
 		return "", fsapi.Errorf(fsapi.Precondition, "there is no object")
 	} else if err != nil {
 		return "", err

@@ -24,6 +24,9 @@ func code(err error) string {
 
 // status returns the HTTP status of err, or 0 if there was no response.
 func status(err error) int {
+	if resp, ok := errors.AsType[*provider.UnverifiedError](err); ok {
+		return resp.HTTPStatusCode()
+	}
 	if resp, ok := errors.AsType[*smithyhttp.ResponseError](err); ok {
 		return resp.HTTPStatusCode()
 	}
@@ -42,7 +45,7 @@ func kindOfCode(code string, status int) fsapi.Kind {
 		return fsapi.Precondition
 	case "ConditionalRequestConflict", "OperationAborted":
 		return fsapi.Conflict
-	case "InvalidAccessKeyId", "SignatureDoesNotMatch", "ExpiredToken", "InvalidToken", "TokenRefreshRequired", "RequestTimeTooSkewed",
+	case "InvalidAccessKeyId", "SignatureDoesNotMatch", "InvalidToken", "InvalidTokenId",
 		"XAdminUserNotFound": // versitygw, with 404: no object is missing
 		return fsapi.Unauthorized
 	case "AccessDenied", "AllAccessDisabled", "AccountProblem":
@@ -53,8 +56,11 @@ func kindOfCode(code string, status int) fsapi.Kind {
 		return fsapi.Busy
 	case "RequestTimeout":
 		return fsapi.TimedOut
-	case "InternalError", "IncompleteBody", "BadDigest", "XAmzContentSHA256Mismatch":
+	case "InternalError", "IncompleteBody", "BadDigest", "XAmzContentSHA256Mismatch",
+		"ExpiredToken", "TokenRefreshRequired", "RequestTimeTooSkewed": // these end without a change of Strake's settings
 		return fsapi.IO
+	case "InvalidBucketName", "InvalidStorageClass", "KeyTooLongError":
+		return fsapi.Invalid
 	case "EntityTooLarge":
 		return fsapi.TooBig
 	case "NotImplemented", "MethodNotAllowed":
@@ -77,6 +83,8 @@ func classify(err error) error {
 	switch {
 	case errors.As(err, &cancelErr):
 		return fsapi.Wrap(fsapi.Interrupted, err, "cancelled")
+	case provider.Classified(err) != nil:
+		return provider.Classified(err)
 	case errors.As(err, &resp) && resp.HTTPStatusCode() != 0:
 		return classifyResponse(err, resp)
 	case code(err) != "":
@@ -90,16 +98,18 @@ func classify(err error) error {
 // classifyResponse classifies an error response.
 func classifyResponse(err error, resp *smithyhttp.ResponseError) error {
 	kind, header := kindOfCode(code(err), resp.HTTPStatusCode()), resp.Response.Header
-	message := http.StatusText(resp.HTTPStatusCode()) // for a HEAD or a proxy's error page, which have no S3 message
+	message := http.StatusText(resp.HTTPStatusCode()) // for a HEAD, which has no S3 message
 	if api, ok := errors.AsType[smithy.APIError](err); ok && api.ErrorMessage() != "" && api.ErrorMessage() != message {
 		message = api.ErrorCode() + ": " + api.ErrorMessage()
+	} else if ok && api.ErrorCode() != strings.ReplaceAll(message, " ", "") { // the SDK derives a missing code from the status
+		message = api.ErrorCode() + ": " + message
 	}
 	if kind == fsapi.Access && strings.Contains(message, "storage cap exceeded") { // Backblaze's quota
 		kind = fsapi.NoSpace
 	}
 	help := advice(err, kind, resp)
-	if code(err) == "NotFound" && fromProxy(resp.Response.Response) { // the SDK has made the code up
-		kind, help = fsapi.IO, "the answer is not from an S3 service: check the proxy and the endpoint"
+	if kind == fsapi.IO && isRejection(err, message) {
+		err = provider.Rejected(err)
 	}
 	err = provider.Brief(err, message, header.Get("X-Amz-Request-Id"))
 	if help != "" {
@@ -108,10 +118,13 @@ func classifyResponse(err error, resp *smithyhttp.ResponseError) error {
 	return provider.WithRetryAfter(fsapi.Errorf(kind, "%w", err), resp.HTTPStatusCode(), header)
 }
 
-// fromProxy reports whether a 404 lacks every sign of an S3 service, so that it says nothing about the object (D28).
-func fromProxy(r *http.Response) bool {
-	bodyless := r.Request == nil || r.Request.Method == http.MethodHead || r.Request.Method == http.MethodDelete
-	return !bodyless && r.Header.Get("X-Amz-Request-Id") == "" && !strings.Contains(r.Header.Get("Content-Type"), "xml")
+// isExpired reports whether an error code asks for new temporary credentials.
+func isExpired(code string) bool { return code == "ExpiredToken" || code == "TokenRefreshRequired" }
+
+// isRejection reports whether an error without a kind of its own blames the request, such as its region or its condition.
+func isRejection(err error, message string) bool {
+	namesCondition := strings.Contains(strings.ToLower(message), "-match")
+	return code(err) == "PermanentRedirect" || status(err) == http.StatusBadRequest && (provider.BlamesRequest(code(err)) || namesCondition)
 }
 
 // advice returns the next step for the user after an error response, or "" if none is known.
@@ -128,7 +141,13 @@ func advice(err error, kind fsapi.Kind, resp *smithyhttp.ResponseError) string {
 	if region := otherRegion(err); region != "" && code(err) != "BadRequest" { // a HEAD does not say why it was refused
 		return "the bucket is in the region " + region + ": add region=" + region + " to its URL, and give that region's endpoint if it has its own"
 	}
-	return provider.ClockText(clockSkew(err))
+	if isExpired(code(err)) {
+		return "the temporary credentials have expired, and their source has no newer ones: renew them there"
+	}
+	if provider.IsRefusal(resp.HTTPStatusCode()) {
+		return provider.ClockText(provider.ClockSkew(resp.Response.Header))
+	}
+	return ""
 }
 
 // classifyWrite classifies the error of a write. Under IfVersion, a missing object is a failed condition.

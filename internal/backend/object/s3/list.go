@@ -89,7 +89,7 @@ func (l *listing) read(resp *smithyhttp.Response) error {
 	}
 	*l = listing{}
 	if err := xml.NewDecoder(bytes.NewReader(text)).Decode(l); err != nil {
-		return fsapi.Errorf(fsapi.IO, "the answer is not a listing: a proxy on the way may be at fault: %w", err)
+		return fsapi.Errorf(fsapi.IO, "the answer is not a listing: a proxy on the way may be at fault: %v", err)
 	}
 	return nil
 }

@@ -8,10 +8,8 @@ import (
 	"strings"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
-	"github.com/aws/aws-sdk-go-v2/aws/middleware"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
-	smithyhttp "github.com/aws/smithy-go/transport/http"
 
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/backend/object/provider"
@@ -26,20 +24,19 @@ func (b *bucket) Get(ctx context.Context, key string, off, n int64) (io.ReadClos
 		Bucket: &b.name, Key: &key, Range: aws.String(fmt.Sprintf("bytes=%d-%d", off, off+n-1)),
 	})
 	if status(err) == http.StatusRequestedRangeNotSatisfiable { // at or beyond the end
-		o, _, err := b.Head(ctx, key)
-		return nil, o, err
+		return provider.NoDownload(ctx, b, key, off, classify(err))
 	}
 	if err != nil {
 		return nil, object.Object{}, classify(err)
 	}
-	o := object.Object{Key: key, Modified: aws.ToTime(out.LastModified), Version: version(aws.ToString(out.ETag), out.Metadata[markName])}
-	a := provider.RangeResponse{Status: http.StatusOK, ContentRange: aws.ToString(out.ContentRange), Length: -1, Body: out.Body}
-	if raw, ok := middleware.GetRawResponse(out.ResultMetadata).(*smithyhttp.Response); ok {
-		a.Status, a.Length = raw.StatusCode, raw.ContentLength
-	}
-	body, size, err := provider.RangeBody(a, off)
-	o.Size = size
-	return body, o, err
+	resp := rawResponse(out.ResultMetadata).Response
+	resp.Body = out.Body
+	return provider.Download(ctx, b, resp, downloaded(key, out), off)
+}
+
+// downloaded describes the object of a download, except for its size.
+func downloaded(key string, out *s3.GetObjectOutput) object.Object {
+	return object.Object{Key: key, Modified: aws.ToTime(out.LastModified), Version: version(aws.ToString(out.ETag), out.Metadata[markName])}
 }
 
 // version normalizes an ETag. It strips the quotes, which some services use inconsistently, and the weakness
@@ -54,6 +51,9 @@ func version(etag, mark string) object.Version {
 // Head implements provider.API.
 func (b *bucket) Head(ctx context.Context, key string) (object.Object, provider.Mark, error) {
 	out, err := b.client.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &b.name, Key: &key})
+	if provider.Inconclusive(err) || provider.IsRefusal(status(err)) {
+		return b.headByGet(ctx, key, aws.String(firstByte))
+	}
 	if err != nil {
 		return object.Object{}, "", classify(err)
 	}
@@ -62,6 +62,29 @@ func (b *bucket) Head(ctx context.Context, key string) (object.Object, provider.
 		Version: version(aws.ToString(out.ETag), out.Metadata[markName]),
 	}
 	return o, provider.Mark(out.Metadata[markName]), nil
+}
+
+const firstByte = "bytes=0-0"
+
+// headByGet is Head with a GET of byteRange, or of everything if that is nil. Its errors have a body, which proves their
+// origin and tells an expired token from a missing permission.
+func (b *bucket) headByGet(ctx context.Context, key string, byteRange *string) (object.Object, provider.Mark, error) {
+	b.counts.AddGet()
+	out, err := b.client.GetObject(ctx, &s3.GetObjectInput{Bucket: &b.name, Key: &key, Range: byteRange})
+	if byteRange != nil && code(err) == "InvalidRange" { // the object is empty
+		return b.headByGet(ctx, key, nil)
+	}
+	if err != nil {
+		return object.Object{}, "", classify(err)
+	}
+	defer out.Body.Close()
+	if byteRange != nil && out.ContentRange == nil { // the length may be that of the range
+		return b.headByGet(ctx, key, nil)
+	}
+	_, _ = io.CopyN(io.Discard, out.Body, 2) // to the end of the range, so that the connection can be used again
+	o, resp := downloaded(key, out), rawResponse(out.ResultMetadata)
+	_, o.Size, err = provider.RangeBody(provider.RangeResponse{Status: resp.StatusCode, ContentRange: aws.ToString(out.ContentRange), Length: resp.ContentLength}, 0)
+	return o, provider.Mark(out.Metadata[markName]), err
 }
 
 // Put implements provider.API.
@@ -90,6 +113,9 @@ func (b *bucket) put(ctx context.Context, key string, body *io.SectionReader, o 
 	}, b.checksums.options(sum)...)
 	if err != nil {
 		return "", classifyWrite(err, o.Cond)
+	}
+	if resp := rawResponse(out.ResultMetadata).Response; !isReceipt(resp, body, sum) {
+		return "", provider.Unverified(resp)
 	}
 	b.checksums.learn(sum, out.ChecksumCRC32C)
 	return version(aws.ToString(out.ETag), string(o.Mark)), nil

@@ -1,7 +1,7 @@
 // Package s3 implements provider.API for Amazon S3 and compatible services.
 //
-// It owns: the requests, their checksums and the classification of their errors. It must not know the contents
-// of objects or the retry policy. It starts no goroutine.
+// It owns: the requests, their checksums, the proofs in their responses and the classification of their errors. It
+// must not know the contents of objects or the retry policy. It starts no goroutine.
 package s3
 
 import (
@@ -58,6 +58,7 @@ const lookupTimeout = 20 * time.Second
 // Open opens an existing bucket without sending a request to it. It returns fsapi.Unauthorized if it finds no
 // credentials.
 func Open(ctx context.Context, o Options) (*provider.Store, error) {
+	o.Counts = cmp.Or(o.Counts, &provider.Counts{})
 	b, err := newBucket(ctx, o)
 	if err != nil {
 		return nil, err
@@ -71,6 +72,7 @@ type bucket struct {
 	name      string
 	traits    provider.Traits
 	checksums checksums
+	counts    *provider.Counts
 	// deletes remembers which form of batch deletion works.
 	deletes deleteState
 	// How PutObject and CompleteMultipartUpload spell If-Match: see conditional.
@@ -92,7 +94,7 @@ func newBucket(ctx context.Context, o Options) (*bucket, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &bucket{client: s3.NewFromConfig(cfg, o.client), name: o.Bucket, traits: provider.Traits{
+	return &bucket{client: s3.NewFromConfig(cfg, o.client), name: o.Bucket, counts: o.Counts, traits: provider.Traits{
 		Kind: "s3", URL: "s3://" + o.Bucket, Query: o.query(), Class: o.Class,
 		// S3 allows 1000 keys, but a busy Ceph needs longer for that many than a request may take.
 		DeleteBatch: 250, MinPart: 5 << 20, MaxParts: 10_000, MaxSinglePut: provider.MaxSinglePut,
@@ -125,24 +127,20 @@ func load(ctx context.Context, o Options) (aws.Config, error) {
 	if o.Profile != "" {
 		from = append(from, config.WithSharedConfigProfile(o.Profile))
 	}
-	cfg, err := config.LoadDefaultConfig(ctx, from...)
+	read := func(ctx context.Context) (aws.Config, error) { return config.LoadDefaultConfig(ctx, from...) }
+	cfg, err := read(ctx)
 	if err != nil {
 		return cfg, fsapi.Errorf(fsapi.Invalid, "s3: shared configuration: %w", err)
 	}
-	found, err := cfg.Credentials.Retrieve(ctx)
+	renewing := newRenewingCredentials(cfg.Credentials, read)
+	found, err := renewing.Retrieve(ctx)
 	if err != nil {
 		return cfg, fsapi.Codef(fsapi.Unauthorized, fsapi.CodeBucketKeys, "s3: no credentials: give the keys of the bucket with --access-key ID of "+
 			"'strake drive add', 'strake drive set', 'strake recover' or 'strake extract'. "+
 			"Or use AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or a profile in ~/.aws; a server sees only those that it was started with (%w)", err)
 	}
-	if fromFile(found) {
-		cfg.Credentials = aws.NewCredentialsCache(&fileCredentials{last: found, load: func(ctx context.Context) (aws.Credentials, error) {
-			again, err := config.LoadDefaultConfig(ctx, from...)
-			if err != nil {
-				return aws.Credentials{}, err
-			}
-			return again.Credentials.Retrieve(ctx)
-		}})
+	if found.Source != config.CredentialsSourceName { // the environment never changes
+		cfg.Credentials = renewing
 	}
 	if cfg.Region == "" {
 		cfg.Region = defaultRegion
@@ -152,11 +150,12 @@ func load(ctx context.Context, o Options) (aws.Config, error) {
 
 func (o Options) client(c *s3.Options) {
 	resolver := newEndpointResolver(o)
-	c.Retryer, c.EndpointResolverV2 = retryer{resolver: resolver}, resolver
+	c.Retryer, c.EndpointResolverV2 = retryer{resolver: resolver, credentials: c.Credentials}, resolver
+	transport := provider.NewTransport()
 	if own, ok := c.HTTPClient.(*awshttp.BuildableClient); ok { // it has the authorities of AWS_CA_BUNDLE
-		c.HTTPClient = own.WithTransportOptions(provider.TuneTransport)
+		transport = own.WithTransportOptions(provider.TuneTransport).GetTransport()
 	}
-	c.HTTPSignerV4, c.HTTPClient = signer{c.HTTPSignerV4}, pacedClient{c.HTTPClient}
+	c.HTTPSignerV4, c.HTTPClient = signer{c.HTTPSignerV4}, provider.NewClient(transport, verify)
 	c.APIOptions = append(c.APIOptions, normalizeLastModified, extractRegion)
 	if o.Endpoint != "" {
 		c.BaseEndpoint = &o.Endpoint

@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/object"
-	"github.com/strakefs/strake/internal/backend/object/s3"
 	"github.com/strakefs/strake/internal/core/backoff"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/test/harness"
@@ -466,7 +465,6 @@ func TestCredentialsAnew(t *testing.T) {
 		}
 	}
 	login("EXPIRED")
-	s3.SetFileAge(t, time.Nanosecond)
 	o := options(srv, "bucket")
 	o.AccessKey, o.SecretKey = "", ""
 	s := opened(t, o)
@@ -522,7 +520,7 @@ func TestRefusalsOfProxies(t *testing.T) {
 	var cases sync.WaitGroup
 	defer cases.Wait()
 	n := 0
-	for status, kind := range map[int]fsapi.Kind{429: fsapi.Busy, 500: fsapi.IO, 502: fsapi.IO, 503: fsapi.Busy, 504: fsapi.TimedOut, 413: fsapi.TooBig} {
+	for status, kind := range map[int]fsapi.Kind{429: fsapi.Busy, 500: fsapi.IO, 502: fsapi.IO, 503: fsapi.Busy, 504: fsapi.TimedOut, 413: fsapi.IO} {
 		for _, page := range []string{"<html><head><title>Sorry</title></head><body><center><h1>Sorry</h1></center><hr></body></html>", "Sorry", ""} {
 			n++
 			s := like(t, srv, fmt.Sprintf("bucket-%d", n), func(w http.ResponseWriter, r *http.Request, _ http.Handler) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net/http"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -31,6 +32,8 @@ type upload struct {
 	// confirmed is set if the service repeated the algorithm. Otherwise it may have ignored it, and may
 	// refuse the checksums later.
 	confirmed bool
+	// identified is set if the response that began the upload had a request ID. All later ones then need one.
+	identified bool
 	// broken is set once a part has failed. The service may still store that part.
 	broken atomic.Bool
 
@@ -62,7 +65,7 @@ func (b *bucket) begin(ctx context.Context, key string, o provider.PutOptions, a
 	}
 	return &upload{
 		b: b, key: key, id: out.UploadId, opts: o, parts: map[int]types.CompletedPart{},
-		sums: algorithm != "", confirmed: out.ChecksumAlgorithm == algorithm,
+		sums: algorithm != "", confirmed: out.ChecksumAlgorithm == algorithm, identified: hasRequestID(rawResponse(out.ResultMetadata).Header),
 	}, nil
 }
 
@@ -93,6 +96,9 @@ func (u *upload) part(ctx context.Context, n int, body *io.SectionReader, sum *s
 		Body: io.NewSectionReader(body, 0, body.Size()), ContentLength: aws.Int64(body.Size()), ChecksumCRC32C: sum,
 	}
 	out, err := u.b.client.UploadPart(ctx, in, u.b.checksums.options(sum)...)
+	if err == nil && u.identified && !hasRequestID(rawResponse(out.ResultMetadata).Header) {
+		err = provider.Unverified(rawResponse(out.ResultMetadata).Response)
+	}
 	if err != nil {
 		u.broken.Store(true)
 		return classify(err)
@@ -164,5 +170,8 @@ func (u *upload) Abort(ctx context.Context) error {
 
 func (u *upload) abort(ctx context.Context) error {
 	_, err := u.b.client.AbortMultipartUpload(ctx, &s3.AbortMultipartUploadInput{Bucket: &u.b.name, Key: &u.key, UploadId: u.id})
+	if !u.identified && status(err) == http.StatusNoContent { // at worst the parts are left to the lifecycle rule
+		return nil
+	}
 	return classify(err)
 }

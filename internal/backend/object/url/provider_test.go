@@ -89,7 +89,7 @@ func TestKeepsDeleted(t *testing.T) {
 		return "<LifecycleConfiguration><Rule>" + text + "</Rule></LifecycleConfiguration>"
 	}
 	google := func(condition string) string {
-		return `{"versioning":{"enabled":true},"lifecycle":{"rule":[{"action":{"type":"Delete"},"condition":{` + condition + `}}]}}`
+		return `{"kind":"storage#bucket","versioning":{"enabled":true},"lifecycle":{"rule":[{"action":{"type":"Delete"},"condition":{` + condition + `}}]}}`
 	}
 	for _, c := range []struct {
 		scheme, settings, lifecycle string
@@ -108,9 +108,9 @@ func TestKeepsDeleted(t *testing.T) {
 		{"s3", on, rule("<Status>Disabled</Status><NoncurrentVersionExpiration/>"), true, false},
 		{"s3", on, rule("<Status>Enabled</Status><NoncurrentVersionExpiration><NewerNoncurrentVersions>2</NewerNoncurrentVersions></NoncurrentVersionExpiration>"), true, false},
 		{"s3", on, rule("<Status>Enabled</Status><Expiration><Days>3</Days></Expiration>"), true, false},
-		{"gs", `{}`, "", false, false},
+		{"gs", `{"kind":"storage#bucket"}`, "", false, false},
 		{"gs", "AccessDenied", "", false, true},
-		{"gs", `{"versioning":{"enabled":true}}`, "", true, false},
+		{"gs", `{"kind":"storage#bucket","versioning":{"enabled":true}}`, "", true, false},
 		{"gs", google(`"daysSinceNoncurrentTime":7`), "", false, false},
 		{"gs", google(`"isLive":false,"matchesPrefix":["other/"]`), "", true, false},
 		{"gs", google(`"numNewerVersions":2`), "", true, false},
