@@ -22,6 +22,7 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -55,6 +56,8 @@ type endpoint struct {
 	routes sync.Map // bucket name to route; "" has the default
 	signer *v4.Signer
 	http   *http.Transport // no http.Client: route decides which redirects are followed
+	// identified is set once a response had a request ID.
+	identified atomic.Bool
 }
 
 func newEndpoint(role string, s Server, roots *x509.CertPool, connections int) (*endpoint, error) {
@@ -163,7 +166,10 @@ func (e *endpoint) sendBy(ctx context.Context, c call, by route) (*http.Response
 		return nil, e.connectionError(err)
 	}
 	resp.Body = &watchedBody{ReadCloser: resp.Body, from: e, cancel: cancel}
-	if resp.StatusCode/100 == 2 {
+	if hasRequestID(resp.Header) {
+		e.identified.Store(true)
+	}
+	if resp.StatusCode/100 == 2 && e.verifySuccess(&c, resp.Header) {
 		return resp, nil
 	}
 	defer resp.Body.Close()
@@ -173,6 +179,9 @@ func (e *endpoint) sendBy(ctx context.Context, c call, by route) (*http.Response
 		r.inJSON = json.Unmarshal(text, r) == nil && r.Code != ""
 	}
 	r.readRedirect(resp.Header)
+	if resp.StatusCode/100 == 2 || !e.verifyError(&c, r, resp.Header, text) {
+		return nil, e.unverified(resp.StatusCode)
+	}
 	return nil, r
 }
 
@@ -218,6 +227,9 @@ func (e *endpoint) fetch(ctx context.Context, c call) ([]byte, http.Header, erro
 	}
 	defer resp.Body.Close()
 	text, err := io.ReadAll(io.LimitReader(resp.Body, maxDocument))
+	if err == nil && c.readsDocument() && !e.verifyDocument(&c, resp, text) {
+		return nil, nil, e.unverified(resp.StatusCode)
+	}
 	return text, resp.Header, err
 }
 

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/strakefs/strake/internal/client/s3migrate"
+	"github.com/strakefs/strake/test/servers"
 )
 
 const (
@@ -164,7 +165,8 @@ func TestImportKeepsUnlistedBucket(t *testing.T) {
 	m.run(s3migrate.Options{}, 0)
 	refuse := func(w http.ResponseWriter, r *http.Request) bool {
 		if r.URL.Path != "/" {
-			w.WriteHeader(http.StatusForbidden)
+			servers.Refuse(w, http.StatusForbidden, "AccessDenied", "no")
+			return true
 		}
 		w.Write([]byte("<ListAllMyBucketsResult/>"))
 		return true
@@ -241,6 +243,7 @@ func TestImportFromDirectories(t *testing.T) {
 	quirks := func(w http.ResponseWriter, r *http.Request) bool {
 		q := r.URL.Query()
 		if r.Method == http.MethodHead && r.URL.Path == "/box/a" {
+			w.Header().Set("X-Amz-Request-Id", "1")
 			w.WriteHeader(http.StatusNotFound)
 			return true
 		} else if !q.Has("list-type") {
@@ -315,7 +318,7 @@ func TestImportKeepsBucketOfAnotherKey(t *testing.T) {
 		if r.URL.Path != "/first" {
 			return tenant(w, r)
 		}
-		w.WriteHeader(http.StatusForbidden)
+		servers.Refuse(w, http.StatusForbidden, "AccessDenied", "no")
 		return true
 	}
 	m.fromFilter.Store(&lesser)
