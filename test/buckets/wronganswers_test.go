@@ -34,7 +34,7 @@ func TestLifeWithWrongAnswers(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			service := servers.Services()[name](t)
 			var lives errgroup.Group
-			lives.SetLimit(12) // they mostly wait
+			lives.SetLimit(4) // they mostly wait, but on a busy machine more make Azurite time out
 			for name, answer := range answers {
 				for _, layout := range layouts {
 					lives.Go(func() error {
@@ -79,7 +79,7 @@ func (p *wrongProxy) step(outage bool) []string {
 var (
 	falseWords = regexp.MustCompile(`(?i)damaged|corrupt|(is|are|was|were|copies) lost|missing|from a backup|is full|taken over|permission|no such`)
 	hypotheses = regexp.MustCompile(`(?m)nothing is damaged|^risk: .*|^ +if .*`)
-	trueCause  = regexp.MustCompile(`not from the storage service|not a listing|try again`)
+	trueCause  = regexp.MustCompile(`not from the storage service|not a listing|Hiccup|try again`)
 )
 
 // save returns a command that writes and syncs a file. If this process had the file open, each of its children would close
