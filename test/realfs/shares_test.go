@@ -28,6 +28,9 @@ func shareOfGuest() (fileSystem, bool) {
 		d.mount = func() error {
 			d.mend()
 			_, err := try(t, "mount %s %s", share, d.at)
+			if err == nil { // the guest's kernel hangs or panics at the last unmount of a share whose server is unreachable
+				run(t, "mount --bind %s %s", d.at, run(t, "mktemp -d"))
+			}
 			return err
 		}
 		harness.Eventually(t, "the share is mounted", d.mount)
