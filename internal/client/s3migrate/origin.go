@@ -67,7 +67,7 @@ func (e *endpoint) verifySuccess(c *call, h http.Header) bool {
 	case c.key == "" || c.method != http.MethodGet && c.method != http.MethodHead:
 		return !e.identified.Load() && !isPage
 	case isPage:
-		return !e.identified.Load() && digestETag.MatchString(etagOf(h))
+		return digestETag.MatchString(etagOf(h))
 	}
 	return h.Get("Last-Modified") != "" // some servers send the request ID only with documents
 }

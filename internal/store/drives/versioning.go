@@ -2,6 +2,7 @@ package drives
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/drive/bucket"
+	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/shell"
@@ -69,7 +71,7 @@ func (v *Versioning) query(ctx context.Context, id fsapi.DriveID) {
 	if t.watched[id] != w {
 		return // it was closed meanwhile
 	}
-	unanswered := err != nil && !refuses(err)
+	unanswered := err != nil && !refuses(err) && !errors.Is(err, object.ErrRejected)
 	if unanswered {
 		keeps = v.states[id].keeps
 	}

@@ -16,6 +16,8 @@ const (
 	renewWindow = 5 * time.Minute
 	// renewInterval separates the attempts of an early renewal.
 	renewInterval = 5 * time.Second
+	// fetchPause separates any two renewals, since a service may reject all new credentials too.
+	fetchPause = 500 * time.Millisecond
 	// assumedLifetime is that of new credentials that have no expiry, or have expired by this machine's clock.
 	assumedLifetime = time.Minute
 )
@@ -30,6 +32,7 @@ type Credentials[T any] struct {
 	// All below is guarded by mu. The times have monotonic readings, so setting the clock does not move them.
 	value            T
 	renewAt, expires time.Time     // renewAt is zero until there is a value
+	renewed          time.Time     // when the latest Fetch after the first value has ended
 	err              error         // of the latest Fetch
 	fetching         chan struct{} // closed when the running Fetch ends; nil: none runs
 }
@@ -42,7 +45,7 @@ func (c *Credentials[T]) Get(ctx context.Context) (value T, err error) {
 	valid := now.Before(c.expires)
 	if c.fetching == nil && (!valid || now.After(c.renewAt)) {
 		c.fetching = make(chan struct{})
-		go c.renew()
+		go c.renew(fetchPause - now.Sub(c.renewed))
 	}
 	value, done := c.value, c.fetching
 	c.mu.Unlock()
@@ -66,13 +69,18 @@ func (c *Credentials[T]) Expire() {
 	c.expires = time.Time{}
 }
 
-func (c *Credentials[T]) renew() {
+func (c *Credentials[T]) renew(pause time.Duration) {
+	time.Sleep(pause)
 	ctx, cancel := context.WithTimeout(context.Background(), DefaultTimeout)
 	defer cancel()
 	value, expires, err := c.Fetch(ctx)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	switch now := time.Now(); {
+	now := time.Now()
+	if !c.renewAt.IsZero() {
+		c.renewed = now
+	}
+	switch {
 	case err == nil:
 		lifetime := cmp.Or(max(expires.Sub(now), 0), assumedLifetime)
 		c.value, c.expires = value, now.Add(lifetime)
@@ -96,7 +104,7 @@ func LoginError(err error, resp *http.Response) error {
 	err = Brief(err, err.Error(), "")
 	switch {
 	case resp == nil || !IsRefusal(resp.StatusCode) || IsHTML(resp.Header):
-		return fsapi.Wrap(fsapi.Busy, err, "the token service is unavailable")
+		return fsapi.Wrap(fsapi.IO, err, "the token service is unavailable")
 	case ClockSkew(resp.Header) != 0:
 		return fsapi.Wrap(fsapi.IO, err, ClockText(ClockSkew(resp.Header)))
 	}

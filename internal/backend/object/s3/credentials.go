@@ -33,6 +33,8 @@ func newRenewingCredentials(source aws.CredentialsProvider, reload func(context.
 		switch found, err := source.Retrieve(ctx); {
 		case err == nil:
 			last, fromFile = found, fromFile || strings.HasPrefix(found.Source, "SharedConfigCredentials")
+		case last.Source == "EC2RoleProvider": // Amazon goes on accepting these while its metadata service is down
+			return last, time.Time{}, nil
 		case !fromFile: // a file may be half written
 			return found, time.Time{}, err
 		}

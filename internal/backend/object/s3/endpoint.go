@@ -99,10 +99,10 @@ func otherRegion(err error) string {
 		return ""
 	}
 	switch resp.HTTPStatusCode() {
-	case http.StatusMovedPermanently, http.StatusBadRequest:
+	case http.StatusMovedPermanently, http.StatusTemporaryRedirect, http.StatusBadRequest:
 		switch code(err) {
 		case "PermanentRedirect", "AuthorizationHeaderMalformed", "InvalidRegion", "IllegalLocationConstraintException",
-			"MovedPermanently", "BadRequest": // the SDK derives these from the status of a HEAD
+			"MovedPermanently", "TemporaryRedirect", "BadRequest": // the SDK derives these from the status of a HEAD
 			return resp.Response.Header.Get(regionHeader)
 		}
 	}
