@@ -61,7 +61,7 @@ func (fs *FS) Statfs(ctx context.Context, ino fsapi.Ino) (fsapi.StatFS, error) {
 // Getattr implements vfs.FS.
 func (fs *FS) Getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error) {
 	a, err := callInode(ctx, fs, ino, func(ctx context.Context) (fsapi.Attr, error) { return fs.session.Getattr(ctx, ino) })
-	if n := fs.cached(err, ino); n != nil {
+	if n := fs.cached(err, ino); n != nil && (!fs.cache.outdated(n) || fs.cache.hasContent(&n.Attr)) {
 		return n.Attr, nil
 	}
 	fs.cache.observe(&a)
@@ -287,7 +287,7 @@ func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.S
 	if s.Size != nil {
 		fs.shadows.write(ino, nil, *s.Size, true)
 		fs.supersedeLoss(ino, *s.Size, fsapi.MaxFileSize)
-		fs.cache.dropContent(ino)
+		fs.cache.noteWritten(ino)
 	}
 	fs.cache.markDirty(ino)
 	return a, nil
