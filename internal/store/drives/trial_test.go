@@ -41,6 +41,8 @@ func TestReportHasNoSecrets(t *testing.T) {
 	keys := api.BucketKeys{AccessKey: "AKIA0PRIVATE", SecretKey: "secret/PRIVATE"}
 	for code, want := range map[string]string{"AccessDenied": "HTTP 403 AccessDenied", keys.AccessKey: "HTTP 403"} {
 		srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("ETag", `"1"`)
+			w.Header().Set("X-Amz-Request-Id", "1")
 			if r.Method == http.MethodGet {
 				servers.Refuse(w, 403, code, "account 123456789012 sent "+r.Header.Get("Authorization")+" for "+keys.SecretKey)
 			}
@@ -84,7 +86,7 @@ func TestColdClassIsForLargeSegments(t *testing.T) {
 		url, class string
 		keys       *api.BucketKeys
 	}{{"s3://bucket/p?path-style=true&", "GLACIER_IR", keys}, {"gs://bucket/p?", "NEARLINE", nil}, {"az://bucket/p?", "Cool", keys}} {
-		s, err := drives.OpenBucket(t.Context(), p.url+"class="+p.class+"&endpoint="+srv.URL, p.keys, provider.Options{})
+		s, err := drives.OpenBucket(t.Context(), p.url+"class="+p.class+"&endpoint="+srv.URL, p.keys, provider.Options{Retry: backoff.Policy{Attempts: 1}})
 		if err != nil {
 			t.Fatal(err)
 		}
