@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -39,6 +40,8 @@ const (
 type faults struct {
 	errno syscall.Errno // EIO or ENOSPC
 	where string
+
+	outages atomic.Int32 // see maxOutages
 
 	mu     sync.Mutex
 	rng    *rand.Rand
@@ -97,6 +100,9 @@ func (f *faults) strike(writes bool) (fails bool, delay time.Duration) {
 	return false, delay
 }
 
+// maxOutages bounds the failed probes. Each takes a drive out for a second or more, while writers wait and hardly a call is made.
+const maxOutages = 3
+
 // below is the rule for calls of the file system.
 func (f *faults) below(c osfstest.Call) (o osfstest.Outcome) {
 	switch {
@@ -108,7 +114,7 @@ func (f *faults) below(c osfstest.Call) (o osfstest.Outcome) {
 	writes := c.Op == osfstest.OpWrite || c.Creates || c.Op == osfstest.OpSync || c.Op == osfstest.OpLink || c.Op == osfstest.OpRename
 	fails, delay := f.strike(writes)
 	o.Delay = delay
-	if fails {
+	if fails && (!strings.HasSuffix(c.Name, "/.strake/drive.copy") || f.outages.Add(1) <= maxOutages) {
 		o.Err = f.errno
 		if c.Op == osfstest.OpWrite && c.Len > 0 {
 			f.mu.Lock()

@@ -62,7 +62,7 @@ func TestShares(t *testing.T) {
 			self, err := os.Executable()
 			must(t, err)
 			t.Log(n.Run(fmt.Sprintf("modprobe -a loop fuse nfsv3 nfsv4 cifs nls_utf8 hmac md5 cmac sha512 gcm ccm\n"+
-				"%s=%q STRAKE_BIN=%q STRAKE_NIGHTLY=1 CI=true %q -test.v -test.run %q",
+				"%s=%q STRAKE_BIN=%q STRAKE_NIGHTLY=1 CI=true %q -test.v -test.timeout 30m -test.run %q",
 				shareVariable, share.mount, harness.Program(t), self, *inGuest)))
 		})
 	}

@@ -239,7 +239,7 @@ func trialError(verb string, err error, keys *api.BucketKeys) error {
 		return plain("secret_key", "the service refuses the secret key: copy it again, or make a new key")
 	case kind == fsapi.NoDevice, mentions("invalidbucketname"):
 		return plain("bucket", "the service has no bucket of this name: create it there first, or check the name and the region")
-	case kind == fsapi.Unauthorized, mentions("authenticationfailed"):
+	case kind == fsapi.Unauthorized, mentions("authenticationfailed"), mentions("expiredtoken"):
 		field, text = "secret_key", "the service refuses these keys: copy them again, or make new ones"
 	case kind == fsapi.NoSpace, mentions("cap exceeded"):
 		field, text = "bucket", "the bucket is full, or its account has reached a limit"

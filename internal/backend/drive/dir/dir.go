@@ -55,7 +55,6 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/keymutex"
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
@@ -165,7 +164,7 @@ type Drive struct {
 	recordsMu sync.Mutex // held while a record or the probe file is repaired
 	damage    ditto.Log
 
-	replacing keymutex.Mutex // by blob: ntfs-3g, rclone and SMB remove a name before they rename a file to it
+	names [256]sync.RWMutex // see lockName
 
 	priority commitPriority
 	attached attachment

@@ -183,7 +183,7 @@ func (d *Drive) retry(verb, name string, call func(again bool) error) error {
 	if err == nil || isEOF(err) && d.traits().Type != "fuseblk" { // see confirmAbsence
 		return err
 	}
-	check, unlock := d.probe, func() {}
+	check := d.probe
 	switch {
 	case d.releaseIfStale(s), isEOF(err):
 	case osfs.Absent(err):
@@ -194,12 +194,8 @@ func (d *Drive) retry(verb, name string, call func(again bool) error) error {
 	if outage := check(); outage != nil {
 		return d.describe(outage, verb, name)
 	}
-	if osfs.Absent(err) {
-		unlock = d.replacing.Lock(name)
-	}
 	began := time.Now()
-	err = call(true)
-	if unlock(); err == nil || isEOF(err) {
+	if err = call(true); err == nil || isEOF(err) {
 		return err
 	}
 	if t := d.traits(); errors.Is(err, syscall.EIO) && t.Soft && t.Type != rclone && time.Since(began) < shortestTimeout {

@@ -30,7 +30,7 @@ func InitProven(ctx context.Context, fsys osfs.FS, root string, id Identity) err
 	}
 	existed, trial := osfs.MayExist(fsys, root), path.Join(Private(root), trialDir)
 	_ = fsys.RemoveAll(trial) // a crash may have left it; Init reports what stays
-	err := Init(fsys, trial, id)
+	err := Init(fsys, trial, Identity{ID: id.ID, Created: id.Created})
 	if err == nil {
 		err = tryDrive(ctx, Options{FS: fsys, Path: trial, Name: trialDir, Reserve: -1, Buffer: LeastBuffer})
 	}

@@ -247,9 +247,9 @@ func (d *Drive) renameOver(temp, name string, size int64) error {
 	if old, err := d.fs.Stat(d.file(name)); err == nil {
 		size -= old.Size()
 	}
-	d.handles.invalidate(name) // SMB cannot replace an open file
 	err := d.moveTemp(temp, name, func(temp string) error {
-		defer d.replacing.Lock(name)()
+		defer d.lockName(name, writing)()
+		d.handles.invalidate(name) // SMB cannot replace an open file
 		return osfs.Rename(d.fs, temp, d.file(name))
 	})
 	if err != nil {

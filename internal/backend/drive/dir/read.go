@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"hash/crc32"
 	"io"
 	"io/fs"
 	"os"
@@ -40,6 +41,7 @@ func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (i
 func isEOF(err error) bool { return errors.Is(err, io.EOF) }
 
 func (d *Drive) readAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
+	defer d.lockName(name, reading)()
 	fsys, uncached := d.fs, drive.IsUncached(ctx)
 	if uncached {
 		fsys = osfs.Uncached(fsys)
@@ -99,6 +101,21 @@ func (d *Drive) openBlob(fsys osfs.FS, name string) (osfs.File, error) {
 	return f, nil
 }
 
+// lockName keeps the readers of a blob apart from its deletion or replacement, where the file system does not. SMB does neither
+// to an open file, and ntfs-3g and rclone remove a name before they rename to it. Only leaf locks are taken under it.
+func (d *Drive) lockName(name string, write bool) (unlock func()) {
+	if d.opts.ReadOnly || !d.traits().Shared && d.traits().Type != "fuseblk" {
+		return func() {}
+	}
+	mu := &d.names[uint8(crc32.ChecksumIEEE([]byte(name)))]
+	if write {
+		mu.Lock()
+		return mu.Unlock
+	}
+	mu.RLock()
+	return mu.RUnlock
+}
+
 // hidden reports whether name must be treated as missing because it is not known to be durable.
 func (d *Drive) hidden(name string) bool {
 	d.mu.Lock()
@@ -130,6 +147,7 @@ func (d *Drive) statBlob(name string) (fs.FileInfo, error) {
 	if d.hidden(name) {
 		return nil, fs.ErrNotExist
 	}
+	defer d.lockName(name, reading)()
 	return d.fs.Stat(d.file(name))
 }
 
@@ -272,6 +290,7 @@ func (d *Drive) remove(name string) error {
 	case info.IsDir():
 		return fs.ErrNotExist
 	}
+	defer d.lockName(name, writing)()
 	d.handles.invalidate(name) // close it first, or NFS would silly-rename it
 	err = osfs.RemoveSeen(d.fs, d.file(name))
 	d.handles.invalidate(name)
