@@ -64,6 +64,8 @@ type disk struct {
 	at    string // the mount point that depends on the cable
 	// cut makes every request fail. mend undoes that for the same mount; it is nil if the mount cannot survive a cut.
 	cut, mend func()
+	// hangs is set if requests may wait for the end of a cut instead. Only a server has timeouts for that.
+	hangs bool
 	// mount mounts it again after a cut, as a new device.
 	mount func() error
 	// flip inverts a bit of the stored file that contains text, where no cache of this machine sees it.
@@ -251,6 +253,10 @@ var outages = []outage{
 
 // pull is followed by an operator's umount, which needs Strake to let go.
 func pull(t *testing.T, d *disk) {
+	if d.hangs { // a waiting call keeps it busy
+		detach(t, d)
+		return
+	}
 	d.cut()
 	harness.Eventually(t, "the disk can be unmounted", func() error { return unix.Unmount(d.at, 0) })
 }

@@ -8,9 +8,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"strings"
 	"sync"
 	"testing"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/dir"
@@ -90,7 +93,7 @@ func survive(t *testing.T, d *dir.Drive, on *disk, o outage) {
 
 	watched := *on
 	watched.cut = func() {
-		if on.cut(); !o.unnoticed {
+		if on.cut(); !o.unnoticed && !on.hangs {
 			expectOutage(t, d)
 		}
 	}
@@ -142,6 +145,22 @@ func TestIdleDriveLetsGo(t *testing.T) {
 		remount(t, on)
 		must(t, readFilm(t.Context(), d, blob))
 	})
+}
+
+// The old mount never answers again, not even to close a file.
+func TestHungMountIsReplaced(t *testing.T) {
+	far, ctx := tempDir(t), t.Context()
+	var last *exec.Cmd
+	mount := func(_, at string) *exec.Cmd {
+		last = exec.Command(harness.Tool(t, "mergerfs"), "-f", "-o", "minfreespace=1M", far, at)
+		return last
+	}
+	next, old := newServed(t, mount), newServed(t, mount)
+	d := newDrive(t, old)
+	must(t, errors.Join(putFilm(ctx, d, blob), readFilm(ctx, d, blob), unix.Unmount(old.at, unix.MNT_DETACH)))
+	must(t, errors.Join(last.Process.Signal(unix.SIGSTOP), unix.Mount(next.at, old.at, "", unix.MS_BIND, "")))
+	defer old.cut()
+	must(t, errors.Join(putFilm(ctx, d, "seg/00/next"), readFilm(ctx, d, blob)))
 }
 
 func TestRefusals(t *testing.T) {

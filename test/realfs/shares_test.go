@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/strakefs/strake/test/harness"
@@ -25,6 +26,7 @@ func shareOfGuest() (fileSystem, bool) {
 		d.drive = d.at + "/" + filepath.Base(d.at)
 		d.cut = func() { run(t, "ip route add unreachable %s", vm.Server) }
 		d.mend = func() { try(t, "ip route delete unreachable %s", vm.Server) }
+		d.hangs = strings.Contains(share, "vers=4") // even a soft mount waits for the recovery of its state
 		d.mount = func() error {
 			d.mend()
 			_, err := try(t, "mount %s %s", share, d.at)

@@ -101,11 +101,18 @@ func (OS) Lock(name string) (io.Closer, error) {
 	if err := flockExclusive(f); err != nil {
 		return nil, errors.Join(pathError("lock", name, lockError(err)), f.Close())
 	}
-	return fileLock{f}, nil
+	info, err := f.Stat()
+	if err != nil {
+		return nil, errors.Join(err, fileLock{f: f}.Close())
+	}
+	return fileLock{f, info}, nil
 }
 
 // fileLock is an open file with a flock on it.
-type fileLock struct{ f *os.File }
+type fileLock struct {
+	f    *os.File
+	info fs.FileInfo // kept, since a mount that was replaced may hang
+}
 
 // Close unlocks the file before it closes it. A child process shares the open file description between its fork and
 // its exec, so closing alone could leave the lock held, and the next Lock would be refused.
@@ -123,12 +130,7 @@ func LockIsStale(lock io.Closer) bool {
 	if !ok {
 		return false
 	}
-	named, err := os.Stat(l.f.Name())
-	if err != nil {
-		return true
-	}
-	held, err := l.f.Stat()
-	if err != nil || !os.SameFile(named, held) {
+	if named, err := os.Stat(l.f.Name()); err != nil || !os.SameFile(named, l.info) {
 		return true
 	}
 	raw, err := l.f.SyscallConn()

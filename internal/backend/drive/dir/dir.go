@@ -152,8 +152,7 @@ type Drive struct {
 	ownPrefix   string      // besidePrefix, and a random part
 	links       atomic.Bool // false once the file system has refused a hard link
 	temps       atomic.Uint64
-	buffers     chan []byte // free buffers of opts.Buffer bytes
-	handles     handles
+	buffers     chan []byte         // free buffers of opts.Buffer bytes
 	ownership   *identity.Ownership // nil if ownership is not checked
 
 	sessionMu sync.Mutex              // held while a session begins or ends
@@ -163,8 +162,6 @@ type Drive struct {
 
 	recordsMu sync.Mutex // held while a record or the probe file is repaired
 	damage    ditto.Log
-
-	names [256]sync.RWMutex // see lockName
 
 	priority commitPriority
 	attached attachment
@@ -215,8 +212,8 @@ func Open(o Options) (*Drive, error) {
 		},
 
 		buffers: make(chan []byte, 8), idle: make(chan struct{}),
-		handles: newHandles(o.OpenFiles), ownPrefix: besidePrefix + rand.Text()[:8],
-		commits: map[string]*commit{}, unsynced: map[string]bool{}, synced: map[string]bool{}, writers: map[*writer]struct{}{},
+		ownPrefix: besidePrefix + rand.Text()[:8],
+		commits:   map[string]*commit{}, unsynced: map[string]bool{}, synced: map[string]bool{}, writers: map[*writer]struct{}{},
 	}
 	d.links.Store(true)
 	d.used = drive.NewUsage(o.Clock, d.listCounted)
@@ -232,7 +229,7 @@ func Open(o Options) (*Drive, error) {
 
 func (d *Drive) open() error {
 	if d.opts.ReadOnly {
-		d.session.Store(&session{})
+		d.session.Store(d.newSession(nil))
 		d.hasProbeFile.Store(osfs.Exists(d.fs, d.private(probeFile)))
 		return d.claim()
 	}
@@ -392,10 +389,13 @@ func (d *Drive) Close() error {
 		w.Abort()
 	}
 	// After an outage the mark stays dirty, so that the next Open has the last writes verified.
-	if s := d.session.Load(); !d.opts.ReadOnly && s != nil && !d.releaseIfStale(s) &&
+	s := d.session.Load()
+	if !d.opts.ReadOnly && s != nil && !d.releaseIfStale(s) &&
 		d.ownership.Verify(context.Background(), 0) == nil && d.checkMounted() == nil {
 		d.markClean()
 	}
-	d.release(d.session.Load())
+	if d.release(s); s != nil {
+		<-s.closed
+	}
 	return nil
 }

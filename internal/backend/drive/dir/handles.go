@@ -8,7 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// handles is an LRU cache of files that are open for reading. It is safe for concurrent use.
+// handles is an LRU cache of files that are open for reading. It is safe for concurrent use, and nil is an empty one.
 type handles struct {
 	mu     sync.Mutex
 	byName lru.Cache[string, *handle] // guarded by mu
@@ -75,6 +75,9 @@ func (x *handle) release() {
 
 // invalidate makes later readers reopen name. Current readers keep their handle.
 func (h *handles) invalidate(name string) {
+	if h == nil {
+		return
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.generation++
@@ -83,6 +86,9 @@ func (h *handles) invalidate(name string) {
 
 // closeAll empties the cache.
 func (h *handles) closeAll() {
+	if h == nil {
+		return
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.generation++

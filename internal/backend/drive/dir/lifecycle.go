@@ -7,6 +7,7 @@ import (
 	"maps"
 	"path"
 	"slices"
+	"sync"
 	"syscall"
 	"time"
 
@@ -23,10 +24,25 @@ const watchInterval = 5 * time.Second
 // errInterrupted fails a call or a writer whose session has ended. The drive may be back, so its kind is not fsapi.NoDevice.
 var errInterrupted = fsapi.Errorf(fsapi.IO, "an outage of the drive has interrupted it")
 
-// session is the time from one opening of the directory to its release.
+// session is the time from one opening of the directory to its release. It holds all that a hung call can keep busy.
 type session struct {
 	lock     io.Closer   // nil if the drive is read-only, or its file system has no locks
 	watchdog *time.Timer // nil without a lock; guarded by Drive.sessionMu
+	handles  handles
+	names    [256]sync.RWMutex // see lockName
+	closed   chan struct{}     // closed once its descriptors are
+}
+
+func (d *Drive) newSession(lock io.Closer) *session {
+	return &session{lock: lock, handles: newHandles(d.opts.OpenFiles), closed: make(chan struct{})}
+}
+
+// handles returns the open files of the current session, or nil if there is none.
+func (d *Drive) handles() *handles {
+	if s := d.session.Load(); s != nil {
+		return &s.handles
+	}
+	return nil
 }
 
 // beginSession locks the directory, calls admit, and prepares it for writing. REQUIRES d.sessionMu.
@@ -40,7 +56,7 @@ func (d *Drive) beginSession(admit func() error) error {
 	case err != nil:
 		return d.describe(missingDirAsIO(err), "lock", "")
 	}
-	s := &session{lock: lock}
+	s := d.newSession(lock)
 	if err = admit(); err == nil { // first: the temporary files may belong to another server
 		err = d.clearTemps()
 	}
@@ -59,14 +75,24 @@ func (d *Drive) beginSession(admit func() error) error {
 	return nil
 }
 
+// closeTimeout is how long a mount that hangs can delay the use of its successor.
+const closeTimeout = 3 * time.Second
+
+// end closes the session's descriptors. REQUIRES Drive.sessionMu.
 func (s *session) end() {
-	if s == nil || s.lock == nil {
-		return
-	}
 	if s.watchdog != nil {
 		s.watchdog.Stop()
 	}
-	_ = s.lock.Close() // nothing was written; it fails on a dead disk, and on rclone
+	go func() {
+		defer close(s.closed)
+		if s.handles.closeAll(); s.lock != nil {
+			_ = s.lock.Close() // nothing was written; it fails on a dead disk, and on rclone
+		}
+	}()
+	select {
+	case <-s.closed:
+	case <-time.After(closeTimeout):
+	}
 }
 
 // watch covers the drives that nobody probes: those that sleep, hold only backups, or have no leader.
@@ -103,7 +129,6 @@ func (d *Drive) release(s *session) {
 	for _, w := range writers {
 		go w.interrupt() // the caller may be that writer
 	}
-	d.handles.closeAll()
 	s.end()
 }
 
@@ -133,7 +158,7 @@ func (d *Drive) reopen(ctx context.Context) (reopened bool, err error) {
 		return false, nil
 	}
 	if d.opts.ReadOnly {
-		d.session.Store(&session{})
+		d.session.Store(d.newSession(nil))
 		return false, nil
 	}
 	err = d.beginSession(func() error {

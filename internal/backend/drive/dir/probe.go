@@ -86,7 +86,7 @@ func (d *Drive) mayRepair() bool { return !d.opts.ReadOnly && d.ownership.Takeov
 func (d *Drive) releaseAfter(s *session, err error) error {
 	switch {
 	case outOfDescriptors(err):
-		d.handles.closeAll()
+		d.handles().closeAll()
 		return err
 	case fsapi.IsMediaError(err) && !d.traits().Shared:
 		err = fsapi.Codef(fsapi.NoDevice, fsapi.CodeMediaError, "the disk is unplugged or has failed: %v", err)
@@ -189,7 +189,7 @@ func (d *Drive) retry(verb, name string, call func(again bool) error) error {
 	case osfs.Absent(err):
 		check = d.checkMounted
 	default:
-		d.handles.closeAll()
+		d.handles().closeAll()
 	}
 	if outage := check(); outage != nil {
 		return d.describe(outage, verb, name)

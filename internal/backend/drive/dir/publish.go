@@ -249,13 +249,13 @@ func (d *Drive) renameOver(temp, name string, size int64) error {
 	}
 	err := d.moveTemp(temp, name, func(temp string) error {
 		defer d.lockName(name, writing)()
-		d.handles.invalidate(name) // SMB cannot replace an open file
+		d.handles().invalidate(name) // SMB cannot replace an open file
 		return osfs.Rename(d.fs, temp, d.file(name))
 	})
 	if err != nil {
 		return err
 	}
-	d.handles.invalidate(name) // a reader may have cached the old file meanwhile
+	d.handles().invalidate(name) // a reader may have cached the old file meanwhile
 	d.addUsage(name, size)
 	return cmp.Or(d.syncName(name), d.checkUnbroken(s)) // it may have synced a later mount
 }

@@ -47,8 +47,9 @@ func (d *Drive) readAt(ctx context.Context, name string, off int64, p []byte) (i
 		fsys = osfs.Uncached(fsys)
 	}
 	open := func() (osfs.File, error) { return d.openBlob(fsys, name) }
+	cache := d.handles()
 	// Other processes replace claims, so a cached descriptor could be out of date.
-	if uncached || strings.HasPrefix(name, drive.ClaimPrefix) {
+	if cache == nil || uncached || strings.HasPrefix(name, drive.ClaimPrefix) {
 		f, err := open()
 		if err != nil {
 			return 0, err
@@ -56,7 +57,7 @@ func (d *Drive) readAt(ctx context.Context, name string, off int64, p []byte) (i
 		defer f.Close()
 		return readPieces(ctx, f, off, p)
 	}
-	h, err := d.handles.acquire(name, open, func() bool { return d.session.Load() != nil })
+	h, err := cache.acquire(name, open, func() bool { return d.handles() == cache })
 	if err != nil {
 		return 0, err
 	}
@@ -104,10 +105,11 @@ func (d *Drive) openBlob(fsys osfs.FS, name string) (osfs.File, error) {
 // lockName keeps the readers of a blob apart from its deletion or replacement, where the file system does not. SMB does neither
 // to an open file, and ntfs-3g and rclone remove a name before they rename to it. Only leaf locks are taken under it.
 func (d *Drive) lockName(name string, write bool) (unlock func()) {
-	if d.opts.ReadOnly || !d.traits().Shared && d.traits().Type != "fuseblk" {
+	s := d.session.Load()
+	if s == nil || d.opts.ReadOnly || !d.traits().Shared && d.traits().Type != "fuseblk" {
 		return func() {}
 	}
-	mu := &d.names[uint8(crc32.ChecksumIEEE([]byte(name)))]
+	mu := &s.names[uint8(crc32.ChecksumIEEE([]byte(name)))]
 	if write {
 		mu.Lock()
 		return mu.Unlock
@@ -291,9 +293,9 @@ func (d *Drive) remove(name string) error {
 		return fs.ErrNotExist
 	}
 	defer d.lockName(name, writing)()
-	d.handles.invalidate(name) // close it first, or NFS would silly-rename it
+	d.handles().invalidate(name) // close it first, or NFS would silly-rename it
 	err = osfs.RemoveSeen(d.fs, d.file(name))
-	d.handles.invalidate(name)
+	d.handles().invalidate(name)
 	if err == nil {
 		d.used.Add(name, -info.Size())
 	}

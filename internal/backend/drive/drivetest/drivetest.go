@@ -687,7 +687,7 @@ func testConcurrent(t *testing.T, s *suite) {
 	for g := range 8 {
 		wg.Go(func() {
 			for i := range 12 {
-				name := fmt.Sprintf("con/%d/%d", g, i)
+				name := fmt.Sprintf("many/%d/%d", g, i)
 				data := Bytes(uint64(g*100+i), i*30_000)
 				if err := Put(s.ctx, s, name, data, int64(len(data))*int64(i%2), 50_000); err != nil {
 					t.Error(err)
@@ -705,7 +705,7 @@ func testConcurrent(t *testing.T, s *suite) {
 		})
 	}
 	wg.Wait()
-	if got := len(s.list(t, "con/", "")); got != 8*8 {
+	if got := len(s.list(t, "many/", "")); got != 8*8 {
 		t.Errorf("%d blobs left, want %d", got, 8*8)
 	}
 }
