@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -170,6 +171,39 @@ func expectRepair(s *server, d *disk) {
 	if out := s.run("job start --wait scrub deep"); !strings.Contains(out, "1 of them are repaired") {
 		s.t.Errorf("a scrub of a rotten block says: %s", out)
 	}
+}
+
+func (s *server) awaitProblem(text string) {
+	s.t.Helper()
+	harness.Eventually(s.t, "the status says "+text, func() error {
+		if st, err := s.status(); !strings.Contains(fmt.Sprint(st.Problems), text) {
+			return fmt.Errorf("%q %w", st.Problems, err)
+		}
+		return nil
+	})
+}
+
+// Neither a sleeping disk nor that of the backups is probed, and a read-only one passes its probes.
+func TestStatusNamesQuietFailures(t *testing.T) {
+	sleeper, backups := ext4.make(t), ext4.make(t)
+	s := newServer(t, "n1", &disk{drive: tempDir(t)}, sleeper)
+	config, err := os.ReadFile(s.machine.Path("strake.toml"))
+	must(t, err)
+	must(t, os.WriteFile(s.machine.Path("strake.toml"), fmt.Appendf(config, "spindown = true\n[backup]\nto = [%q]\n", backups.drive), 0o600))
+	s.start()
+	harness.Eventually(t, "the backup place is in use", func() error { _, err := os.Stat(backups.drive + "/claim"); return err })
+	must(t, s.Stop())
+	pull(t, backups)
+	s.start().awaitProblem("nothing is mounted at " + backups.at)
+	expectEmpty(t, backups.at)
+
+	detach(t, sleeper)
+	s.awaitAbsent(sleeper)
+	must(t, s.Signal(syscall.SIGSTOP))
+	remount(t, sleeper)
+	harness.Eventually(t, "it is read-only", func() error { _, err := try(t, "mount -o remount,ro %s", sleeper.at); return err })
+	must(t, s.Signal(syscall.SIGCONT))
+	s.awaitProblem("d1 takes no writes")
 }
 
 func TestMirror(t *testing.T) {

@@ -5,10 +5,12 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/drive/device"
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/backend/rollback"
@@ -39,7 +41,7 @@ func (g *Guard) ClaimBackupPlace(ctx context.Context, where string, onRequest bo
 	p.Role = identity.Backup
 	t, err := p.open(ctx, where, nil)
 	if errors.Is(err, fsapi.NotExist) {
-		return c, nil
+		return c, c.checkMounted(ctx, onRequest)
 	}
 	if err != nil {
 		return nil, err
@@ -82,6 +84,45 @@ func (g *Guard) ClaimBackupPlace(ctx context.Context, where string, onRequest bo
 	return c, err
 }
 
+// mountSetting returns the place's directory, or "" for a real bucket, and the setting that has its mount point on this host.
+func (c *BackupClaim) mountSetting() (path, setting string) {
+	if path = strings.TrimPrefix(c.where, "file://"); IsURL(path) {
+		return "", ""
+	}
+	return path, fmt.Sprintf("backup.mount.%.8x", sha256.Sum256([]byte(c.g.n.Owner().Host+":"+path)))
+}
+
+// checkMounted keeps a place from being made anew in the empty mount point of its disk. A request goes only by fstab(5).
+func (c *BackupClaim) checkMounted(ctx context.Context, onRequest bool) error {
+	path, setting := c.mountSetting()
+	if path == "" {
+		return nil
+	}
+	at := device.Missing(path)
+	if was, err := c.g.o.Meta.Setting(ctx, setting); err == nil && !onRequest && !device.Mounted(string(was)) {
+		at = string(was)
+	}
+	if at != "" {
+		return fsapi.Errorf(fsapi.NoDevice, "nothing is mounted at %s: mount its disk first", at)
+	}
+	return nil
+}
+
+// recordMount notes for checkMounted where the place's disk is mounted, unless that is the data directory's too.
+func (c *BackupClaim) recordMount(ctx context.Context) {
+	path, setting := c.mountSetting()
+	if path == "" {
+		return
+	}
+	at := device.Of(path).Mount
+	if was, _ := c.g.o.Meta.Setting(ctx, setting); at == "" || at == string(was) || was == nil && at == device.Of(c.g.n.Dir.Path).Mount {
+		return
+	}
+	if err := c.g.o.Meta.PutSetting(ctx, setting, []byte(at)); err != nil && ctx.Err() == nil {
+		c.g.n.Log.Warn("cannot record the mount point of a backup place", "place", c.where, "err", err)
+	}
+}
+
 // writerRuns reports whether the server that wrote c.mark still uses the place.
 func (c *BackupClaim) writerRuns(ctx context.Context, p Probe, t probeTarget) (bool, error) {
 	if !IsShared(c.where) { // in doubt, its lock keeps it from being opened
@@ -114,6 +155,7 @@ func (g *Guard) wrote(m rollback.Mark) bool {
 
 // Begin marks d, which is the place opened for writing, as in use.
 func (c *BackupClaim) Begin(ctx context.Context, d drive.Drive) error {
+	c.recordMount(ctx)
 	return c.takeOver(ctx, d, false)
 }
 

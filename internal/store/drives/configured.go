@@ -313,7 +313,7 @@ func (c *configReconciler) retry(ctx context.Context) {
 // the configuration that could not be added.
 func (m *Manager) Problems() []problem.Problem {
 	out, _ := m.Table.Disks.Problems()
-	out = slices.Concat(out, m.Table.Versioning.problems(), m.Table.Speeds.problems(), m.Table.Sharing.problems())
+	out = slices.Concat(out, readOnlyProblems(m.Table), m.Table.Versioning.problems(), m.Table.Speeds.problems(), m.Table.Sharing.problems())
 	c := m.entries
 	c.mu.Lock()
 	defer c.mu.Unlock()

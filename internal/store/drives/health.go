@@ -11,6 +11,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/backend/drive/watch"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
@@ -18,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/problem"
 )
 
 // HealthInterval is the pause between health checks, which reopen and probe unreachable drives.
@@ -304,11 +306,33 @@ func toProbe(t *Table) (list []*watch.Drive) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id, w := range t.watched {
-		if rec := t.recs[id]; w.Status().State != watch.Online || rec.Kind != KindBucket && !rec.Spindown {
+		released, _ := releasedDir(w)
+		if rec := t.recs[id]; released || w.Status().State != watch.Online || rec.Kind != KindBucket && !rec.Spindown {
 			list = append(list, w)
 		}
 	}
 	return list
+}
+
+// releasedDir is dir.Drive.Released, and false for other drives and nil.
+func releasedDir(w *watch.Drive) (released, readOnly bool) {
+	if w != nil {
+		if d, ok := undecorated(w).(*dir.Drive); ok {
+			return d.Released()
+		}
+	}
+	return false, false
+}
+
+// readOnlyProblems reports the disks that Linux has made read-only after an error. They still serve reads.
+func readOnlyProblems(t *Table) (out []problem.Problem) {
+	for _, e := range t.List() {
+		if _, readOnly := releasedDir(e.Watch); readOnly && t.Wanted(e.DriveRecord).Writable() {
+			out = append(out, problem.New("drive_read_only", problem.Warning, e.Name, "drive %s takes no writes: its file system has turned read-only", e.Name).
+				WithAdvice("Unmount its disk, check the file system, and mount it again. You need not stop the server."))
+		}
+	}
+	return out
 }
 
 // Unwritable returns the drives of the selected tiers that accept no data now, sorted by name.

@@ -158,7 +158,8 @@ type Drive struct {
 	sessionMu sync.Mutex              // held while a session begins or ends
 	session   atomic.Pointer[session] // nil while the drive is released
 
-	hasProbeFile atomic.Bool
+	hasProbeFile   atomic.Bool
+	turnedReadOnly atomic.Bool // see Released
 
 	recordsMu sync.Mutex // held while a record or the probe file is repaired
 	damage    ditto.Log

@@ -67,7 +67,8 @@ func (d *Drive) beginSession(admit func() error) error {
 	d.knownTraits.Store(nil) // it may be mounted differently now
 	d.direct.Store(d.opts.Write == WriteDirect && d.probeDirect())
 	d.hasProbeFile.Store(d.traits().InlineData && (d.readProbeFile(0) == nil || d.writeProbeFile() == nil)) // a full disk must open
-	_ = d.traits().Union.Check()                                                                            // it learns the branches
+
+	_ = d.traits().Union.Check() // it learns the branches
 	if lock != nil {
 		s.watchdog = time.AfterFunc(watchInterval, func() { d.watch(s) })
 	}
@@ -139,9 +140,11 @@ func (d *Drive) resume(ctx context.Context, write bool) error {
 		return nil
 	}
 	if err := d.probe(); err != nil {
+		d.turnedReadOnly.Store(false)
 		return err
 	}
 	reopened, err := d.reopen(ctx)
+	d.turnedReadOnly.Store(errors.Is(err, syscall.EROFS))
 	if reopened && d.opts.OnReopen != nil {
 		d.opts.OnReopen(d)
 	}
@@ -176,6 +179,12 @@ func (d *Drive) reopen(ctx context.Context) (reopened bool, err error) {
 		return nil
 	})
 	return err == nil, err
+}
+
+// Released reports whether the drive has let go of its disk, and whether that is there but has turned read-only. It does no I/O.
+func (d *Drive) Released() (released, readOnly bool) {
+	released = d.session.Load() == nil
+	return released, released && d.turnedReadOnly.Load()
 }
 
 // checkUnbroken returns errInterrupted if s has ended, or its mount has. s may be nil.

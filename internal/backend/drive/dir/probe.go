@@ -154,6 +154,7 @@ func (d *Drive) wrapError(err error, verb, name string) error {
 		outage = d.confirmAbsence()
 	case errors.Is(err, syscall.EROFS) && d.traits().Union == nil: // a union may have read-only branches
 		d.release(d.session.Load())
+		outage = d.probe() // ext4 turns read-only as soon as its disk has gone
 	case kind == fsapi.NotExist, fromKernel && kind != fsapi.NoSpace, fsapi.IsMediaError(err), errors.Is(err, errNoDirectory):
 		outage = d.probe()
 	}
