@@ -58,31 +58,50 @@ func Shared(path string) bool { return TraitsOf(path).Shared }
 // Union is a directory on mergerfs, which goes on without a word when one of its disks has gone. Safe for concurrent use.
 type Union struct {
 	mount, dir string   // dir is relative to mount
-	seen       sync.Map // the branches that have had a part of dir, each with its device number
+	seen       sync.Map // the branches that have had a part of dir, each with its branchDisk
 }
 
+// branchDisk is the device number and the mount point of a branch.
+type branchDisk struct{ dev, mount string }
+
 // Check returns an error if a branch fails or is not mounted, so that a missing file may only be out of reach. It knows the
-// latter from fstab(5) and from earlier calls. A nil Union is always complete.
-func (u *Union) Check() error {
+// latter from fstab(5) and from earlier calls. Without probe, the kernel's caches may answer. A nil Union is always complete.
+func (u *Union) Check(probe bool) error {
 	if u == nil {
 		return nil
 	}
 	for _, branch := range system.branches(u.mount) {
+		dev := deviceNumber(branch)
 		names, err := os.ReadDir(filepath.Join(branch, u.dir))
-		if err == nil {
+		if err == nil && probe {
 			err = probeFiles(filepath.Join(branch, u.dir))
 		}
-		was, seen := u.seen.Load(branch)
-		switch {
-		case err == nil && len(names) > 0:
-			u.seen.Store(branch, deviceNumber(branch))
-		case err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission):
+		if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) {
 			return fmt.Errorf("branch %s of %s fails: %w", branch, u.mount, err)
-		case seen && was != deviceNumber(branch), Missing(branch) != "":
+		}
+		if !u.hasDisk(branch, dev, len(names) > 0) {
 			return fmt.Errorf("the disk of branch %s of %s is missing: mount it, or remove the branch. If you have replaced it, restart the server", branch, u.mount)
 		}
 	}
 	return nil
+}
+
+// hasDisk reports whether a branch is on its disk. dev is its device number from before it was found to have files or none.
+// Files alone prove nothing, since mergerfs also writes into an empty mount point.
+func (u *Union) hasDisk(branch, dev string, hasFiles bool) bool {
+	v, _ := u.seen.Load(branch)
+	was, seen := v.(branchDisk)
+	if seen && was.dev == dev {
+		return dev == deviceNumber(branch)
+	}
+	now := branchDisk{dev, Of(branch).Mount}
+	if Missing(branch) != "" || seen && (!hasFiles || now.mount != was.mount) || dev != deviceNumber(branch) {
+		return false
+	}
+	if hasFiles {
+		u.seen.Store(branch, now)
+	}
+	return true
 }
 
 // probeFiles returns an error if the disk below dir delivers neither end of its first few files. A bad sector does not hit them all.

@@ -64,11 +64,13 @@ func (d *Drive) beginSession(admit func() error) error {
 		s.end()
 		return err
 	}
-	d.knownTraits.Store(nil) // it may be mounted differently now
+	if t := d.knownTraits.Load(); t != nil && t.Union == nil { // a union must remember its branches
+		d.knownTraits.Store(nil) // it may be mounted differently now
+	}
 	d.direct.Store(d.opts.Write == WriteDirect && d.probeDirect())
 	d.hasProbeFile.Store(d.traits().InlineData && (d.readProbeFile(0) == nil || d.writeProbeFile() == nil)) // a full disk must open
 
-	_ = d.traits().Union.Check() // it learns the branches
+	_ = d.traits().Union.Check(false) // it learns the branches
 	if lock != nil {
 		s.watchdog = time.AfterFunc(watchInterval, func() { d.watch(s) })
 	}

@@ -25,9 +25,7 @@ func (d *Drive) probe() error {
 		err = d.checkProbeFile()
 	}
 	if err == nil {
-		if missing := d.traits().Union.Check(); missing != nil {
-			err = fsapi.Errorf(fsapi.NoDevice, "%v", missing)
-		}
+		err = d.checkUnion(true)
 	}
 	return d.releaseAfter(s, err)
 }
@@ -35,7 +33,18 @@ func (d *Drive) probe() error {
 // checkMounted is a probe that the kernel's caches may answer. It finds an empty mount point or another disk.
 func (d *Drive) checkMounted() error {
 	s := d.session.Load()
-	return d.releaseAfter(s, d.checkIdentity(d.fs))
+	err := d.checkIdentity(d.fs)
+	if err == nil {
+		err = d.checkUnion(false)
+	}
+	return d.releaseAfter(s, err)
+}
+
+func (d *Drive) checkUnion(probe bool) error {
+	if err := d.traits().Union.Check(probe); err != nil {
+		return fsapi.Errorf(fsapi.NoDevice, "%v", err)
+	}
+	return nil
 }
 
 // confirmAbsence returns an error if a name may have been missing only because of an outage.
