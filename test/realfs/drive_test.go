@@ -91,6 +91,9 @@ func survive(t *testing.T, d *dir.Drive, on *disk, o outage) {
 	last := "seg/" + o.name + "/last"
 	must(t, putFilm(ctx, d, last))
 
+	_, err = osfs.ReadFile(osfs.Uncached(osfs.OS{}), dir.Private(on.drive)+"/drive") // exfat-fuse repeats its last answer
+	must(t, err)
+
 	watched := *on
 	watched.cut = func() {
 		if on.cut(); !o.unnoticed && !on.hangs {

@@ -11,7 +11,7 @@
 //	.strake/owner        the store that owns the drive, with a second copy
 //	.strake/attachment   the dirty mark, which reveals an unclean shutdown
 //	.strake/lock         locked while the drive is open for writing
-//	.strake/probe        random bytes for probes, only where the identity is too small to have a block of its own
+//	.strake/probe        known bytes for probes, only where the identity is too small to have a block of its own
 //	.strake/tmp/         uncommitted blobs; emptied by Open
 //
 // # Durability

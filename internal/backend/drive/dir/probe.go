@@ -1,9 +1,10 @@
 package dir
 
 import (
+	"bytes"
 	"cmp"
-	"crypto/rand"
 	"errors"
+	"math/rand/v2"
 	"os"
 	"strings"
 	"syscall"
@@ -116,13 +117,23 @@ func outOfDescriptors(err error) bool {
 // probeBytes is more than any file system stores in its metadata.
 const probeBytes = 68 << 10
 
+// probeSample is how many bytes of the probe file one probe compares.
+const probeSample = 32
+
+// probeContent returns the first n bytes of the probe file, which cannot be compressed.
+func probeContent(n int64) []byte {
+	data := make([]byte, n)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(data) // never fails
+	return data
+}
+
 // checkProbeFile returns an error if the device does not respond. A bad sector in the file is not that.
 func (d *Drive) checkProbeFile() error {
 	err := d.readProbeFile(0)
 	if !fsapi.IsDamage(err) && !isEOF(err) {
 		return err
 	}
-	err, written := d.readProbeFile(probeBytes-1), error(fsapi.ReadOnly)
+	err, written := d.readProbeFile(probeBytes-probeSample), error(fsapi.ReadOnly)
 	if d.mayRepair() {
 		written = d.writeProbeFile()
 	}
@@ -141,16 +152,18 @@ func (d *Drive) readProbeFile(off int64) error {
 		return err
 	}
 	defer f.Close()
-	_, err = f.ReadAt(make([]byte, 1), off)
+	got := make([]byte, probeSample)
+	// Without its disk, exfat-fuse answers a read with the bytes of the one before, which may be the identity.
+	if _, err = f.ReadAt(got, off); err == nil && !bytes.HasSuffix(probeContent(off+probeSample), got) {
+		return fsapi.Errorf(fsapi.Corrupt, "%s has other bytes than were written", f.Name())
+	}
 	return err
 }
 
 func (d *Drive) writeProbeFile() error {
 	d.recordsMu.Lock()
 	defer d.recordsMu.Unlock()
-	data := make([]byte, probeBytes)
-	rand.Read(data) // so that it is not compressed
-	return osfs.ReplaceFile(d.fs, d.private(probeFile), data, 0o600)
+	return osfs.ReplaceFile(d.fs, d.private(probeFile), probeContent(probeBytes), 0o600)
 }
 
 // wrapError classifies the error of a call, and adds the names of the drive and blob. An error says something about the blob

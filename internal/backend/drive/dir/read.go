@@ -35,6 +35,11 @@ func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (i
 		n, err = d.readAt(ctx, name, off, p)
 		return err
 	})
+	if err == nil && drive.IsUncached(ctx) && d.traits().Type == "fuseblk" { // see readProbeFile
+		if err = d.probe(); err != nil {
+			return 0, d.describe(err, "read", name)
+		}
+	}
 	return n, err
 }
 
