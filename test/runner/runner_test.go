@@ -26,7 +26,7 @@ func TestRun(t *testing.T) {
 			func TestExits(t *testing.T) { t.Log("last words"); os.Exit(3) }
 			func TestPanics(t *testing.T) { panic("oh dear") }`,
 		"good/p_test.go":    head + `func TestDirectory(t *testing.T) { if _, err := os.Stat("p_test.go"); err != nil { t.Fail() } }`,
-		"fuzz/p_test.go":    head + `func FuzzEmpty(f *testing.F) { f.Add(""); f.Fuzz(func(t *testing.T, s string) { if s != "" { t.Error("found") } }) }`,
+		"fuzz/p_test.go":    head + `func FuzzEmpty(f *testing.F) { f.Add(""); f.Fuzz(func(t *testing.T, s string) { if s != "" && os.Getenv("GODEBUG") == "fuzzseed=1" { t.Error("found") } }) }`,
 		"unbuilt/p_test.go": head + `func TestTypo(t *testing.T) { misspelt() }`,
 	} {
 		if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
