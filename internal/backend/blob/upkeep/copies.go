@@ -478,9 +478,10 @@ func (m *copyManager) Evict(ctx context.Context, id fsapi.SegmentID, tier string
 	return err
 }
 
-// MoveOff moves a segment's parts from one drive to another of the same tier, and deletes the old parts if their drive
-// is reachable. If to is 0, it chooses the target, and evicts an evictable copy instead of moving it where possible. It
-// returns fsapi.NoSpace if no drive can take a part, and meta.ErrDriveLeft if to is leaving or is removed meanwhile.
+// MoveOff moves a segment's parts from one drive to another of the same tier. If the old drive is reachable, it reads the
+// new parts back and deletes the old ones. If to is 0, it chooses the target, and evicts an evictable copy instead of moving
+// it where possible. It returns fsapi.NoSpace if no drive can take a part, and meta.ErrDriveLeft if to is leaving or is
+// removed meanwhile.
 func (m *copyManager) MoveOff(ctx context.Context, id fsapi.SegmentID, from, to fsapi.DriveID) error {
 	move := func() error {
 		seg, err := m.o.Meta.Segment(ctx, id)
@@ -526,7 +527,17 @@ func (m *copyManager) movePart(ctx context.Context, seg *fsapi.Segment, c *fsapi
 	if err != nil {
 		return err
 	}
-	if err := m.o.Store.CopyPart(ctx, seg, c, n, target); err != nil {
+	next := c.Clone()
+	next.Drives[n] = target.Info().ID
+	// A rebuild deletes nothing, and must not wait for a check. If its drive returns, the orphan sweep makes that check.
+	deletesOld := m.o.Drives.State(c.Drives[n]).Readable()
+	err = m.o.Store.CopyPart(ctx, seg, c, n, target)
+	if err == nil && deletesOld {
+		if err = m.readBackNewPart(ctx, seg, &next, n); err != nil {
+			m.discardParts(ctx, seg.ID, singlePart(&next, n))
+		}
+	}
+	if err != nil {
 		if _, detached := m.o.Drives.Drive(target.Info().ID); detached != nil { // its removal has closed it
 			return errors.Join(err, meta.ErrDriveLeft)
 		}
@@ -534,18 +545,26 @@ func (m *copyManager) movePart(ctx context.Context, seg *fsapi.Segment, c *fsapi
 	}
 	m.counters.partsCopied.Add(1)
 	m.counters.bytesCopied.Add(uint64(blob.PartSize(seg.Size, c, n)))
-	next := c.Clone()
-	next.Drives[n] = target.Info().ID
 	removed, err := m.unrecordParts(ctx, seg.ID, func(s *fsapi.Segment) ([]fsapi.Placement, error) {
 		return replacePart(s, c, n, next.Drives[n])
 	})
 	switch {
-	case err == nil:
+	case err == nil && deletesOld:
 		m.discardParts(ctx, seg.ID, removed[0])
 	case errors.Is(err, fsapi.Busy), errors.Is(err, fsapi.NotExist), errors.Is(err, fsapi.Interrupted), errors.Is(err, meta.ErrDriveLeft):
 		m.discardParts(ctx, seg.ID, singlePart(&next, n))
 	}
 	return err // after any other error the new part may be recorded
+}
+
+// readBackNewPart verifies a part that is about to take the place of stored data (D35). It is not on record yet, so its
+// damage is reported as a failed write.
+func (m *copyManager) readBackNewPart(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement, n int) error {
+	err := m.o.Store.VerifyPart(ctx, seg, c, n)
+	if fsapi.IsDamage(err) {
+		return fsapi.Errorf(fsapi.IO, "a drive does not return what was just written to it: check its disk and cable: %v", err)
+	}
+	return err
 }
 
 // singlePart returns c with all parts but the n-th cleared.

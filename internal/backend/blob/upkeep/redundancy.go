@@ -151,16 +151,22 @@ const (
 	recordDeadline = orphanDelay * 3 / 4 // from creation to commit
 )
 
-// matchRedundancy writes copies of new, unrecorded segments until each covers its required tiers. It returns a
-// postponedError unless ctx was cancelled.
+// matchRedundancy writes copies of new, unrecorded segments until each covers its required tiers, and reads them back. It
+// returns a postponedError unless ctx was cancelled.
 func (m *copyManager) matchRedundancy(ctx context.Context, segs []fsapi.Segment, required map[fsapi.SegmentID]requiredTiers) error {
 	limited, cancel := context.WithTimeout(ctx, copyDeadline)
 	defer cancel()
 	errs := forEachParallel(segs, m.o.Copiers, func(seg *fsapi.Segment) error {
-		if coversTiers(seg, required[seg.ID].all) {
-			return nil
+		need := required[seg.ID]
+		if !coversTiers(seg, need.all) {
+			if err := m.writeRequiredCopies(limited, seg, need); err != nil {
+				return err
+			}
 		}
-		return m.writeRequiredCopies(limited, seg, required[seg.ID])
+		if need.readBack {
+			return m.readBackRewrite(limited, seg)
+		}
+		return nil
 	})
 	for i := range segs { // too close to being deleted as an orphan?
 		if at, ok := m.o.Store.IssuedAt(segs[i].ID); ok && m.o.Clock.Now().Sub(at) >= recordDeadline {
@@ -173,6 +179,23 @@ func (m *copyManager) matchRedundancy(ctx context.Context, segs []fsapi.Segment,
 	}
 	// Hide the cause's kind, or the caller would blame the source data.
 	return postponedError{fsapi.Errorf(fsapi.Busy, "data stays in place because moving it would reduce its redundancy: %v", err)}
+}
+
+// readBackRewrite verifies the parts of a new segment that are on disks. For a part in a bucket the service's receipt
+// counts, since rewrites recur, and each download is billed (D26).
+func (m *copyManager) readBackRewrite(ctx context.Context, seg *fsapi.Segment) error {
+	for i := range seg.Copies {
+		c := &seg.Copies[i]
+		for n, id := range c.Drives {
+			if d, err := m.o.Drives.Drive(id); id == 0 || err == nil && d.Info().Kind == bucketKind {
+				continue
+			}
+			if err := m.readBackNewPart(ctx, seg, c, n); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // writeRequiredCopies writes the copies of one unrecorded segment and adds them to seg.

@@ -18,6 +18,8 @@ type requiredTiers struct {
 	all []string
 	// promised are those of all with buckets, in a volume with ack=remote. They are required even if they are full.
 	promised []string
+	// readBack is set if it replaces other segments. Frames of the journal are new data, which no writer reads back.
+	readBack bool
 }
 
 // commitWhenRedundant gives new segments the redundancy of their sources, and calls commit. called is false if that was not
@@ -86,7 +88,8 @@ func (r *rewriter) requirements(ctx context.Context, segs []fsapi.Segment, sourc
 			}
 		}
 		slices.Sort(tiers)
-		need := requiredTiers{all: slices.Compact(tiers)}
+		isSegment := func(id fsapi.SegmentID) bool { return !id.IsJournal() }
+		need := requiredTiers{all: slices.Compact(tiers), readBack: slices.ContainsFunc(sources[segs[i].ID], isSegment)}
 		for _, tier := range need.all {
 			if remote && isBucketTier(r.copies.o.Drives, tier) {
 				need.promised = append(need.promised, tier)
