@@ -258,6 +258,11 @@ func pull(t *testing.T, d *disk) {
 		return
 	}
 	d.cut()
+	unmount(t, d)
+}
+
+// unmount waits until nothing keeps the disk busy.
+func unmount(t *testing.T, d *disk) {
 	harness.Eventually(t, "the disk can be unmounted", func() error { return unix.Unmount(d.at, 0) })
 }
 
@@ -279,7 +284,7 @@ func mendOrRemount(t *testing.T, d *disk) {
 			return
 		}
 	}
-	harness.Eventually(t, "the disk can be unmounted", func() error { return unix.Unmount(d.at, 0) })
+	unmount(t, d)
 	remount(t, d)
 }
 

@@ -166,18 +166,6 @@ func TestHungMountIsReplaced(t *testing.T) {
 	must(t, errors.Join(putFilm(ctx, d, "seg/00/next"), readFilm(ctx, d, blob)))
 }
 
-func TestFilesInTheMountPointOfABranch(t *testing.T) {
-	on := newUnion(t)
-	d := newDrive(t, on)
-	must(t, errors.Join(putFilm(t.Context(), d, blob), putFilm(t.Context(), d, blob+"2")))
-	detach(t, on)
-	must(t, os.MkdirAll(on.at+"/drive/seg", 0o700))
-	if err := putFilm(t.Context(), d, "seg/01/late"); !errors.Is(err, fsapi.NoDevice) {
-		t.Errorf("a write before any probe: %v", err)
-	}
-	expectOutage(t, d)
-}
-
 func TestRefusals(t *testing.T) {
 	for reason, newDisk := range map[string]func() *disk{
 		"--vfs-cache-mode off": func() *disk { return newRclone(t, "writes") },

@@ -189,10 +189,17 @@ var (
 )
 
 // Open opens a drive that Init has created. It returns fsapi.NotExist if the directory holds no drive,
-// fsapi.Stale if it holds another than o.Expect, fsapi.Busy if another process has it open, and fsapi.Corrupt
-// if its identity is damaged.
+// fsapi.Stale if it holds another than o.Expect, fsapi.Busy if another process has it open, fsapi.NoDevice if a
+// branch of its union mount is missing, and fsapi.Corrupt if its identity is damaged.
 func Open(o Options) (*Drive, error) {
 	o.setDefaults()
+	var traits *device.Traits
+	if !o.ReadOnly { // first, or the records on a missing branch would be repaired on another
+		traits = new(device.TraitsOf(o.Path))
+		if err := checkUnion(traits, false); err != nil {
+			return nil, err
+		}
+	}
 	if err := o.openRequest().RestoreIdentity(recordsOf(o.FS, o.Path), o.Expect); err != nil {
 		return nil, err
 	}
@@ -217,6 +224,7 @@ func Open(o Options) (*Drive, error) {
 		commits:   map[string]*commit{}, unsynced: map[string]bool{}, synced: map[string]bool{}, writers: map[*writer]struct{}{},
 	}
 	d.links.Store(true)
+	d.knownTraits.Store(traits)
 	d.used = drive.NewUsage(o.Clock, d.listCounted)
 	if err := d.open(); err != nil {
 		return nil, err

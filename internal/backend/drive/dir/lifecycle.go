@@ -64,13 +64,10 @@ func (d *Drive) beginSession(admit func() error) error {
 		s.end()
 		return err
 	}
-	if t := d.knownTraits.Load(); t != nil && t.Union == nil { // a union must remember its branches
-		d.knownTraits.Store(nil) // it may be mounted differently now
-	}
 	d.direct.Store(d.opts.Write == WriteDirect && d.probeDirect())
 	d.hasProbeFile.Store(d.traits().InlineData && (d.readProbeFile(0) == nil || d.writeProbeFile() == nil)) // a full disk must open
 
-	_ = d.traits().Union.Check(false) // it learns the branches
+	_ = d.traits().Union.Record() // a full disk must open; a commit reports the error
 	if lock != nil {
 		s.watchdog = time.AfterFunc(watchInterval, func() { d.watch(s) })
 	}
@@ -165,6 +162,9 @@ func (d *Drive) reopen(ctx context.Context) (reopened bool, err error) {
 	if d.opts.ReadOnly {
 		d.session.Store(d.newSession(nil))
 		return false, nil
+	}
+	if d.traits().Union == nil { // a union must remember its branches
+		d.knownTraits.Store(nil) // it may be mounted differently now
 	}
 	err = d.beginSession(func() error {
 		if err := d.ownership.Verify(ctx, 0); err != nil {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/drive/device"
 	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
@@ -26,7 +27,7 @@ func (d *Drive) probe() error {
 		err = d.checkProbeFile()
 	}
 	if err == nil {
-		err = d.checkUnion(true)
+		err = checkUnion(d.traits(), true)
 	}
 	return d.releaseAfter(s, err)
 }
@@ -36,13 +37,13 @@ func (d *Drive) checkMounted() error {
 	s := d.session.Load()
 	err := d.checkIdentity(d.fs)
 	if err == nil {
-		err = d.checkUnion(false)
+		err = checkUnion(d.traits(), false)
 	}
 	return d.releaseAfter(s, err)
 }
 
-func (d *Drive) checkUnion(probe bool) error {
-	if err := d.traits().Union.Check(probe); err != nil {
+func checkUnion(t *device.Traits, probe bool) error {
+	if err := t.Union.Check(probe); err != nil {
 		return fsapi.Errorf(fsapi.NoDevice, "%v", err)
 	}
 	return nil

@@ -60,6 +60,9 @@ func (d *Drive) publish(ctx context.Context, temp, name string) error {
 // syncName makes the name of a blob durable. Linux reports success for the fsync of a directory whose FUSE server lacks that call,
 // as sshfs and union mounts do. There the file is synced again, which on a journaling file system covers its new name.
 func (d *Drive) syncName(name string) error {
+	if err := d.traits().Union.Record(); err != nil { // it may be the first on its branch
+		return err
+	}
 	if kind := d.traits().Type; kind == "fuse" || strings.HasPrefix(kind, "fuse.") && kind != rclone {
 		f, err := d.fs.OpenFile(d.file(name), os.O_RDONLY, 0)
 		if err != nil {

@@ -40,6 +40,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/drive/device"
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/backend/object/provider"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -72,7 +73,7 @@ func Open(o Options) (*provider.Store, error) {
 		return nil, fsapi.Errorf(fsapi.Invalid, "dir: %q is not an absolute path", o.Path)
 	}
 	o.Retry.Attempts = max(o.Retry.Attempts, 1)
-	b := &bucket{fs: o.FS, root: path.Clean(o.Path)}
+	b := &bucket{fs: o.FS, root: path.Clean(o.Path), union: device.TraitsOf(o.Path).Union}
 	err := b.checkMounted()
 	if err == nil {
 		err = b.diagnose(b.clearTemps(), "")
@@ -85,8 +86,9 @@ func Open(o Options) (*provider.Store, error) {
 
 // bucket implements provider.API for one directory.
 type bucket struct {
-	fs   osfs.FS
-	root string
+	fs    osfs.FS
+	root  string
+	union *device.Union // nil unless root is on mergerfs
 
 	seen  atomic.Bool                 // the store has existed since Open
 	temps atomic.Pointer[fs.FileInfo] // of ~tmp, by which checkMounted recognizes the mount; may be nil

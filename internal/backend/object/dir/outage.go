@@ -19,6 +19,9 @@ import (
 // checkMounted returns fsapi.NoDevice if the store is not at its path. One that this process has never seen counts as new and
 // empty, unless fstab(5) shows that its disk is not mounted. The kernel's caches may answer.
 func (b *bucket) checkMounted() error {
+	if err := b.union.Check(false); err != nil {
+		return fsapi.Errorf(fsapi.NoDevice, "%v", err)
+	}
 	seen, known := b.seen.Load(), b.temps.Load() // first, since a write may be creating the store
 	temps, err := b.fs.Stat(b.file(tempDir))
 	hasTemps := err == nil

@@ -124,6 +124,9 @@ func (u *upload) Complete(ctx context.Context, _ int) (object.Version, error) {
 	if err := u.publish(ctx); err != nil {
 		return "", u.b.diagnose(err, u.key)
 	}
+	if err := u.b.union.Record(); err != nil { // it may be the first object on its branch
+		return "", u.b.outage(err)
+	}
 	u.dropLocked()
 	return object.Version(u.opts.Mark), nil
 }
