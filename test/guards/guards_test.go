@@ -39,6 +39,13 @@ var guards = map[string][]guard{
 		{"other history", "return «gc.o.MustKeep(s)»", false, "TestOtherHistoryKeepsDeadSegments"},
 		{"lagging copy", "«gc.lag.holdsDropped(ctx, s.ID, p.Drive)»", false, "TestLaggingCopyKeepsItsSegments"},
 	},
+	"blob/upkeep/copies.go": {
+		{"moved part is read back", "if err == nil && «deletesOld» {", false, "TestMoveReadsBackFirst"},
+		{"rebuild deletes nothing", "case err == nil && «deletesOld»:", true, "TestRebuildDeletesNothing"},
+	},
+	"blob/upkeep/redundancy.go": {
+		{"rewrite is read back", "if «need.readBack» {", false, "TestCompactionReadsBackFirst"},
+	},
 	"blob/upkeep/stray.go": {
 		{"young stray", "«!s.strayOldEnough(p, s.request.SkipDelay)»", false, "TestStrays"},
 		{"stray's segment is whole", "proveStrayUnneeded(ctx, p, &seg); «err != nil»", false, "TestStraysAreKept"},
