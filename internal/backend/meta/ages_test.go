@@ -1,6 +1,8 @@
 package meta
 
 import (
+	"bytes"
+	"fmt"
 	"testing"
 	"time"
 
@@ -16,6 +18,7 @@ type lockedStore struct {
 	*fixture
 	uptime time.Duration
 	file   fsapi.Ino
+	sent   SnapshotRange
 }
 
 func newLockedStore(t *testing.T) *lockedStore {
@@ -52,9 +55,15 @@ func (l *lockedStore) run(days time.Duration) { l.uptime += days * oneDay; l.jum
 
 func (l *lockedStore) endsOn(day int) {
 	l.t.Helper()
-	if got, err := l.s.RetainedUntil(l.t.Context(), l.vol); err != nil || !got.Equal(onDay(day)) {
-		l.t.Errorf("the lock ends on %v (%v), want %v", got, err, onDay(day))
-	}
+	l.ok(l.s.View(l.t.Context(), l.vol, func(tx *Tx) error {
+		in, err := tx.Inode(l.file)
+		l.ok(err)
+		got, err := tx.Retention(in)
+		if !got.Until.Equal(onDay(day)) {
+			l.t.Errorf("the lock ends on %v, want %v", got.Until, onDay(day))
+		}
+		return err
+	}))
 }
 
 func TestExplicitDateOnExtendedLock(t *testing.T) {
@@ -74,7 +83,7 @@ func TestMistakenJumpIsNotStored(t *testing.T) {
 	l := newLockedStore(t)
 	l.jump(1000)
 	l.ok(l.retain(l.file, policy.Retained{Mode: policy.Compliance, Until: onDay(1007), SameEnd: true}, false))
-	l.ok(StoreExtensions(t.Context(), l.s, l.vol))
+	l.sendTo(l.newReplica(0))
 	l.jump(-1000)
 	l.endsOn(7)
 }
@@ -95,21 +104,93 @@ func TestExtensionOutlastsOlderLeader(t *testing.T) {
 	l.endsOn(17)
 }
 
+// newReplica returns another store, whose date is the given day.
+func (l *lockedStore) newReplica(day time.Duration) *lockedStore {
+	b := &lockedStore{fixture: newFixture(l.t), file: l.file}
+	b.ok(b.s.SkipInodeNumbers(l.t.Context(), b.vol, 1000))
+	b.clock.Advance(day * oneDay)
+	b.reboot()
+	return b
+}
+
+// page returns the changes since the last call, as they are on the wire.
+func (l *lockedStore) page() []byte {
+	l.sent = SnapshotRange{From: l.sent.To, To: l.snapshot(fmt.Sprint("after-", l.sent.To))}
+	list, _, err := l.s.ReplicationEntries(l.t.Context(), l.vol, l.sent, nil, 1<<20)
+	l.ok(err)
+	return AppendEntries(nil, list)
+}
+
+func (l *lockedStore) sendTo(b *lockedStore) {
+	list, err := ReadEntries(l.page())
+	l.ok(err)
+	b.do(func(tx *Tx) error { return tx.Receive(list, false) })
+}
+
 func TestExtensionTravels(t *testing.T) {
-	a, b, ctx := newLockedStore(t), &lockedStore{fixture: newFixture(t)}, t.Context()
-	b.ok(b.s.SkipInodeNumbers(ctx, b.vol, 1000))
-	var between SnapshotRange
-	for i, name := range []string{"first", "second", "third"} {
-		a.ok(StoreExtensions(ctx, a.s, a.vol))
-		between = SnapshotRange{From: between.To, To: a.snapshot(name)}
-		list, _, err := a.s.ReplicationEntries(ctx, a.vol, between, nil, 1<<20)
-		a.ok(err)
-		b.do(func(tx *Tx) error { return tx.Receive(list, false) })
+	a := newLockedStore(t)
+	b := a.newReplica(0)
+	for i := range 3 {
+		a.sendTo(b)
 		a.endsOn(7 + 10*i)
 		b.endsOn(7 + 10*i)
 		a.jump(10)
+		b.jump(10)
 	}
 	a.clean()
+	b.clean()
+}
+
+// The replica has the right date, and keeps the lock for seven days whatever the source's date does.
+func TestReplicaKeepsTheWholePeriod(t *testing.T) {
+	for name, c := range map[string]struct{ today, jumpBefore, jumpAfter time.Duration }{
+		"corrected":               {today: 10, jumpBefore: 10},
+		"corrected by years":      {today: 1000, jumpBefore: 1000},
+		"corrected after a pass":  {today: 1000, jumpAfter: 1000},
+		"lost before correction":  {today: 10},
+		"mistaken jump":           {jumpBefore: 100},
+		"mistaken jump of years":  {jumpBefore: 1000},
+		"mistaken after one pass": {jumpAfter: 1000},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a := newLockedStore(t)
+			b := a.newReplica(c.today)
+			a.jump(c.jumpBefore)
+			a.sendTo(b)
+			a.jump(c.jumpAfter)
+			a.ok(AcceptDate(t.Context(), a.s))
+			a.sendTo(b)
+			b.reboot()
+			b.endsOn(int(c.today) + 7)
+			b.clean()
+
+			a.jump(-c.jumpBefore - c.jumpAfter)
+			a.ok(AcceptDate(t.Context(), a.s))
+			a.run(7)
+			a.endsOn(7)
+		})
+	}
+}
+
+// An earlier release takes Entry.Left for an entry of its own.
+func TestOlderReplicaIgnoresPeriods(t *testing.T) {
+	a := newLockedStore(t)
+	b := a.newReplica(0)
+	page := a.page()
+	list, err := ReadEntries(page)
+	a.ok(err)
+	var plain []Entry
+	for _, e := range list {
+		plain = append(plain, Entry{Key: e.Key, Value: e.Value})
+		if e.Left > 0 {
+			plain = append(plain, Entry{Key: putUint(e.leftKeyPrefix(), uint64(e.Left))})
+		}
+	}
+	if len(plain) != len(list)+1 || !bytes.Equal(AppendEntries(nil, plain), page) {
+		t.Fatalf("%v is not sent as %v", list, plain)
+	}
+	b.do(func(tx *Tx) error { return tx.Receive(plain, false) })
+	b.endsOn(7)
 	b.clean()
 }
 

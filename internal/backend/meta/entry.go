@@ -2,6 +2,8 @@ package meta
 
 import (
 	"bytes"
+	"math"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -13,6 +15,8 @@ type Entry struct {
 	Key []byte
 	// Value is nil if the key is to be deleted.
 	Value []byte
+	// Left is how long the lock in a retention attribute still lasts: see age.Reading.Left.
+	Left time.Duration
 }
 
 // valid reports whether the key is well formed and may be replicated. That covers the versioned tables except policies
@@ -45,6 +49,11 @@ const entryInoLen = 9
 
 // Ino returns the inode or directory that the entry belongs to.
 func (e *Entry) Ino() fsapi.Ino { return fsapi.Ino(keyU64(e.Key, 1)) }
+
+// isRetention reports whether a valid entry is a file's retention attribute.
+func (e *Entry) isRetention() bool {
+	return e.Key[0] == tabXattr && string(e.Key[entryInoLen:]) == fsapi.RetentionXattr
+}
 
 // key returns the entry's full key in a volume.
 func (e *Entry) key(b []byte, vol fsapi.VolumeID) []byte {
@@ -81,6 +90,9 @@ func errEntry(key []byte) error {
 
 // AppendEntries encodes entries for the wire. Each is a length-prefixed key, then uvarint 0 for a nil value or uvarint
 // len(value)+1 followed by the value.
+//
+// Left follows its entry as the deletion of an xattr that no file has, which releases before 0.27.0 apply without
+// effect. The xattr's name is a zero byte, then uvarint nanoseconds.
 func AppendEntries(b []byte, list []Entry) []byte {
 	for i := range list {
 		e := &list[i]
@@ -90,8 +102,27 @@ func AppendEntries(b []byte, list []Entry) []byte {
 			continue
 		}
 		b = append(putUint(b, uint64(len(e.Value))+1), e.Value...)
+		if e.Left > 0 {
+			b = AppendEntries(b, []Entry{{Key: putUint(e.leftKeyPrefix(), uint64(e.Left))}})
+		}
 	}
 	return b
+}
+
+func (e *Entry) leftKeyPrefix() []byte { return append(e.Key[:entryInoLen:entryInoLen], 0) }
+
+// readLeft reports whether the entry that follows e on the wire is e.Left, and sets that.
+func (e *Entry) readLeft(next *Entry) bool {
+	if !e.isRetention() || e.Value == nil || next.Value != nil {
+		return false
+	}
+	number, ok := bytes.CutPrefix(next.Key, e.leftKeyPrefix())
+	d := decoder{b: number}
+	left := d.atMost(math.MaxInt64)
+	if ok = ok && d.done(); ok {
+		e.Left = time.Duration(left)
+	}
+	return ok
 }
 
 // ReadEntries decodes the output of AppendEntries, or returns fsapi.Corrupt. The result aliases b.
@@ -108,7 +139,9 @@ func ReadEntries(b []byte) ([]Entry, error) {
 		if d.bad || !e.valid() {
 			return nil, errEntry(e.Key)
 		}
-		list = append(list, e)
+		if len(list) == 0 || !list[len(list)-1].readLeft(&e) {
+			list = append(list, e)
+		}
 	}
 	if d.bad {
 		return nil, errEntry(nil)

@@ -106,7 +106,7 @@ func (tx *Tx) receiveEntry(e *Entry, trash bool) error {
 	if !exists {
 		old = nil
 	}
-	if k[0] != tabDentry && k[0] != tabInode && sameValue(k, old, e.Value) {
+	if k[0] != tabDentry && k[0] != tabInode && e.Left == 0 && sameValue(k, old, e.Value) {
 		return nil
 	}
 	switch k[0] {
@@ -125,8 +125,8 @@ func (tx *Tx) receiveEntry(e *Entry, trash bool) error {
 	case tabExtent:
 		return tx.receiveExtent(k, old, e.Value)
 	case tabXattr:
-		if string(k[inoKeyLen:]) == fsapi.RetentionXattr {
-			if err := tx.receiveRetention(k, old, e.Value); err != nil {
+		if e.isRetention() {
+			if err := tx.receiveRetention(k, old, e.Value, e.Left); err != nil {
 				return err
 			}
 		}
@@ -272,7 +272,7 @@ func (tx *Tx) receiveInodeDeletion(k []byte, ino fsapi.Ino) error {
 		return err
 	}
 	if ok {
-		if err := tx.receiveRetention(retention, v, nil); err != nil {
+		if err := tx.receiveRetention(retention, v, nil, 0); err != nil {
 			return err
 		}
 	}
@@ -300,7 +300,9 @@ func (tx *Tx) receiveDirDeletion(ino fsapi.Ino) error {
 	return nil
 }
 
-func (tx *Tx) receiveRetention(k, old, v []byte) error {
+// receiveRetention updates the retention index. The rest of the lock's period begins here by this store's own clock, so
+// neither site has to know whether the other's date is right.
+func (tx *Tx) receiveRetention(k, old, v []byte, left time.Duration) error {
 	for i, text := range [][]byte{old, v} {
 		if text == nil {
 			continue
@@ -312,7 +314,7 @@ func (tx *Tx) receiveRetention(k, old, v []byte) error {
 		if key := retentionKey(tx.vol, r, keyIno(k)); i == 0 {
 			tx.w.Delete(key)
 		} else {
-			tx.w.Put(key, nil)
+			tx.w.Put(key, encodePeriod(tx.s.Ages().Begin(left, r.Until)))
 		}
 	}
 	return nil
@@ -405,15 +407,17 @@ func (t *treeState) appendSurplus(lo, hi, last []byte, keep map[string]bool, lim
 	})
 }
 
-// RetainedUntil returns when the last retention in a volume ends, or zero if no file is retained.
-func (s *Store) RetainedUntil(ctx context.Context, vol fsapi.VolumeID) (until time.Time, err error) {
+// RetainedUntil returns the Until and Period of a snapshot that lasts as long as every retention in a volume. until is
+// zero if no file is retained.
+func (s *Store) RetainedUntil(ctx context.Context, vol fsapi.VolumeID) (until time.Time, period time.Duration, err error) {
 	err = s.View(ctx, vol, func(tx *Tx) error {
 		return s.scanRetention(tx.r, vol, nil, func(e retentionEntry) (bool, error) {
 			if e.active && e.until.After(until) {
 				until = e.until
 			}
+			period = max(period, e.left)
 			return true, nil
 		})
 	})
-	return until, err
+	return until, period, err
 }

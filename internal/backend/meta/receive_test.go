@@ -271,7 +271,7 @@ func TestRetentionTravels(t *testing.T) {
 	if err := b.s.CheckVolumeDeletable(ctx, b.vol); fsapi.KindOf(err) != fsapi.Immutable {
 		t.Fatalf("the volume can be deleted: %v", err)
 	}
-	until, err := b.s.RetainedUntil(ctx, b.vol)
+	until, _, err := b.s.RetainedUntil(ctx, b.vol)
 	if want := a.s.RetentionNow().AddDate(1, 0, 0); err != nil || until.Before(want.Add(-time.Hour)) || until.After(want) {
 		t.Fatalf("retained until %v, %v; want about %v", until, err, want)
 	}
@@ -281,6 +281,7 @@ func TestRetentionTravels(t *testing.T) {
 func FuzzEntries(f *testing.F) {
 	f.Add([]byte{})
 	f.Add(AppendEntries(nil, []Entry{{Key: []byte("D12345678name"), Value: []byte{1}}, {Key: []byte("E1234567812345678")}, {Key: []byte("L1234567812345678n"), Value: []byte{}}}))
+	f.Add(AppendEntries(nil, []Entry{{Key: append([]byte{tabXattr}, "12345678"+fsapi.RetentionXattr...), Value: []byte{1}, Left: time.Hour}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		list, err := ReadEntries(b)
 		if err != nil {
@@ -294,7 +295,8 @@ func FuzzEntries(f *testing.F) {
 			t.Fatalf("%d entries are %d when read again: %v", len(list), len(again), err)
 		}
 		for i := range list {
-			if !bytes.Equal(again[i].Key, list[i].Key) || !bytes.Equal(again[i].Value, list[i].Value) || (again[i].Value == nil) != (list[i].Value == nil) {
+			if !bytes.Equal(again[i].Key, list[i].Key) || !bytes.Equal(again[i].Value, list[i].Value) || (again[i].Value == nil) != (list[i].Value == nil) ||
+				again[i].Left != list[i].Left {
 				t.Fatalf("%+v became %+v", list[i], again[i])
 			}
 		}

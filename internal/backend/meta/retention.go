@@ -1,7 +1,6 @@
 package meta
 
 import (
-	"context"
 	"math"
 	"time"
 
@@ -153,62 +152,6 @@ func (l fileLock) change(ino fsapi.Ino, r policy.Retained, override bool, now ag
 	return next, nil
 }
 
-// extensionStep is how many entries of the retention index one transaction of StoreExtensions visits.
-const extensionStep = 1000
-
-// StoreExtensions writes the ends that corrections of the date have moved into the retention attributes of a volume, where
-// snapshots and site replicas find them. They then no longer lapse, so it does nothing unless the date is
-// age.Reading.Plausible. It reads the retention index once per correction and start. Safe for concurrent use.
-func StoreExtensions(ctx context.Context, s *Store, vol fsapi.VolumeID) error {
-	now := s.Ages()
-	if done, _ := s.extended.Load(vol); now.Epoch == 0 || done == now.Epoch || !now.Plausible() {
-		return nil
-	}
-	all := volKey(nil, tabRetention, vol)
-	for from := all; from != nil; {
-		var next []byte
-		_, err := s.Update(ctx, vol, kv.UpdateOptions{}, func(tx *Tx) (err error) {
-			var keys [][]byte
-			if keys, next, err = listKeys(tx.peek, from, prefixEnd(nil, all), extensionStep); err != nil {
-				return err
-			}
-			for _, key := range keys {
-				if err := storeExtension(tx, key, now); err != nil {
-					return err
-				}
-			}
-			return nil
-		})
-		if err != nil {
-			return err
-		}
-		from = next
-	}
-	s.extended.Store(vol, now.Epoch)
-	return nil
-}
-
-// storeExtension stores the effective end of the lock that has a key in the retention index.
-func storeExtension(tx *Tx, key []byte, now age.Reading) error {
-	if len(key) != retentionKeyLen {
-		return corrupt(key, "bad key")
-	}
-	ino := fsapi.Ino(keyU64(key, volKeyLen+8))
-	attr, err := tx.storedXattr(ino, fsapi.RetentionXattr)
-	if err != nil || attr == nil {
-		return err
-	}
-	l, err := decodeLock(tx, ino, attr)
-	r := l.effective(now)
-	if err != nil || !r.Until.After(l.stored.Until) {
-		return err
-	}
-	tx.w.Delete(retentionKey(tx.vol, l.stored, ino))
-	tx.w.Put(xattrKey(nil, tx.vol, ino, fsapi.RetentionXattr), []byte(r.String()))
-	tx.w.Put(retentionKey(tx.vol, r, ino), encodePeriod(l.period.Rebase(l.stored.Until, r.Until)))
-	return nil
-}
-
 // retentionKey returns a file's key in the retention index, which is ordered by expiry. Legal holds sort last.
 func retentionKey(vol fsapi.VolumeID, r policy.Retained, ino fsapi.Ino) []byte {
 	until := uint64(0)
@@ -251,7 +194,8 @@ const legalHoldPeriod = 100 * 365 * 24 * time.Hour
 type retentionEntry struct {
 	key    []byte // valid during the scan's callback
 	ino    fsapi.Ino
-	until  time.Time // effective
+	until  time.Time     // as stored
+	left   time.Duration // see age.Reading.Left
 	active bool
 }
 
@@ -268,9 +212,10 @@ func (s *Store) scanRetention(r kv.Reader, vol fsapi.VolumeID, from []byte, fn f
 		}
 		until := now.Earliest().Add(legalHoldPeriod)
 		if end := keyU64(k, volKeyLen); end <= math.MaxInt64 {
-			until = now.End(timeOf(int64(end)), decodePeriod(v))
+			until = timeOf(int64(end))
 		}
-		return fn(retentionEntry{k, fsapi.Ino(keyU64(k, volKeyLen+8)), until, until.After(now.Earliest())})
+		p := decodePeriod(v)
+		return fn(retentionEntry{k, fsapi.Ino(keyU64(k, volKeyLen+8)), until, now.Left(until, p), now.End(until, p).After(now.Earliest())})
 	})
 }
 

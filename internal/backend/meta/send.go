@@ -54,25 +54,49 @@ func (s *Store) ReplicationEntries(ctx context.Context, vol fsapi.VolumeID, betw
 			return nil, nil, err
 		}
 	}
-	if between.From == 0 {
-		return w.run(at)
+	if between.From != 0 {
+		if w.old.tx, err = state(between.From); err != nil {
+			return nil, nil, err
+		}
+		older, newer := between.From, between.To
+		if older > newer {
+			older, newer, w.newer = newer, older, w.old.tx.r
+		}
+		for _, ref := range rec.snaps {
+			if ref.id == older {
+				w.inoLimit = ref.inoLimit
+			}
+			if ref.id >= older && ref.id < newer {
+				w.histories = append(w.histories, ref.id)
+			}
+		}
 	}
-	if w.old.tx, err = state(between.From); err != nil {
+	if list, next, err = w.run(at); err != nil {
 		return nil, nil, err
 	}
-	older, newer := between.From, between.To
-	if older > newer {
-		older, newer, w.newer = newer, older, w.old.tx.r
-	}
-	for _, ref := range rec.snaps {
-		if ref.id == older {
-			w.inoLimit = ref.inoLimit
+	return list, next, addPeriods(s.newReadTx(vol, snap), list)
+}
+
+// addPeriods sets Entry.Left. Snapshots have no periods, so it reads each file's lock in the live tree. If that has
+// changed since the snapshot, the next pass sends it again.
+func addPeriods(live *Tx, list []Entry) error {
+	now := live.s.Ages()
+	for i := range list {
+		e := &list[i]
+		if e.Value == nil || !e.isRetention() {
+			continue
 		}
-		if ref.id >= older && ref.id < newer {
-			w.histories = append(w.histories, ref.id)
+		attr, err := live.storedXattr(e.Ino(), fsapi.RetentionXattr)
+		if err != nil {
+			return err
 		}
+		l, err := decodeLock(live, e.Ino(), attr)
+		if err != nil {
+			return err
+		}
+		e.Left = now.Left(l.stored.Until, l.period)
 	}
-	return w.run(at)
+	return nil
 }
 
 // treeState reads one of the two snapshots. A nil tx is the empty tree.

@@ -43,7 +43,6 @@ type Store struct {
 
 	ages      *age.Clock                  // set by Open
 	savedAges atomic.Pointer[age.Reading] // see SaveDateCorrection
-	extended  sync.Map                    // from a volume's id to the epoch of its last StoreExtensions
 
 	retainedDirs retainedFilters
 }

@@ -261,9 +261,6 @@ func isSyncPointName(name, replica string) bool {
 
 // createSyncPoint takes a snapshot named after the replica and the time.
 func (s *Origin) createSyncPoint(ctx context.Context, replica string) (snap vfs.Snapshot, err error) {
-	if err := meta.StoreExtensions(ctx, s.o.Meta, s.o.Volume); err != nil {
-		return snap, err
-	}
 	for {
 		name := fmt.Sprintf("replica-%s-%s", replica, s.o.Clock.Now().UTC().Format(syncPointTimeLayout))
 		snap, err = s.o.FS.CreateSnapshot(ctx, fsapi.Root, vfs.Snapshot{Name: name, Auto: true})
@@ -436,11 +433,7 @@ func (s *Origin) rereadChunk(ctx context.Context, id fsapi.ChunkID) ([]byte, err
 // changeToken returns a token for the volume's current state, and a channel that the next change closes.
 func (s *Origin) changeToken() (text string, changed <-chan struct{}) {
 	changed = s.changed.Next() // first, so that no change falls between the two
-	text = fmt.Sprintf("%s-%d", s.o.Instance, s.changes.Load())
-	if now := s.o.Meta.Ages(); now.Epoch != 0 && now.Plausible() { // a correction of the date extends locks
-		text += fmt.Sprint("-", now.Epoch)
-	}
-	return text, changed
+	return fmt.Sprintf("%s-%d", s.o.Instance, s.changes.Load()), changed
 }
 
 // pollTimeout is how long AwaitChange waits. It is also the largest lag that an idle replica reports.

@@ -63,13 +63,13 @@ func (f *Follower) demote(ctx context.Context, common []string) error {
 		s.Quotas = nil
 	}
 	// The snapshot that preserves local changes must last as long as any retained file, whatever the source has.
-	until, err := f.o.Meta.RetainedUntil(ctx, s.Volume)
+	until, period, err := f.o.Meta.RetainedUntil(ctx, s.Volume)
 	if err != nil {
 		return err
 	}
 	first := meta.Snapshot{Auto: true}
 	if len(s.SyncPoints) == 0 {
-		first.Until = until
+		first.Until, first.Period = until, period
 	}
 	snap, err := f.snapshotBeforeFollowing(ctx, first)
 	if err != nil {
@@ -97,7 +97,7 @@ func (f *Follower) demote(ctx context.Context, common []string) error {
 	default:
 		// snap has no retention, so a second snapshot preserves the changes.
 		s.Rollback.SnapshotToDrop, s.DivergedSnapshot = name, name+"-retained"
-		_, err = f.o.Meta.CreateSnapshot(ctx, s.Volume, meta.Snapshot{Name: s.DivergedSnapshot, Auto: true, Until: until})
+		_, err = f.o.Meta.CreateSnapshot(ctx, s.Volume, meta.Snapshot{Name: s.DivergedSnapshot, Auto: true, Until: until, Period: period})
 	}
 	return err
 }

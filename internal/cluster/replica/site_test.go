@@ -35,10 +35,15 @@ type site struct {
 
 func newSite(t testing.TB, name string) *site {
 	t.Helper()
+	return newSiteWith(t, name, meta.Options{})
+}
+
+func newSiteWith(t testing.TB, name string, o meta.Options) *site {
+	t.Helper()
 	s := &site{TB: t, name: name}
 	e, err := mem.Open(mem.Options{})
 	s.ok(err)
-	s.meta, err = meta.Open(t.Context(), e, meta.Options{})
+	s.meta, err = meta.Open(t.Context(), e, o)
 	s.ok(err)
 	keys := blobtest.Keys{Cipher: fsapi.CipherAES256GCM}
 	s.blob, err = blob.New(blob.Options{Index: s.meta, Keys: keys, Drives: blob.NewDriveSet(blobtest.NewDrive(1))})

@@ -35,18 +35,10 @@ func (p Period) Rebase(from, to time.Time) Period {
 // Start returns the date from which to compute the stored end of a lock that begins now. It includes all downtime, and
 // leaves out only a jump of over 180 days that this process has seen and nobody has accepted.
 func (r Reading) Start() time.Time {
-	if r.isFarAheadOf(r.steady) {
+	if r.Wall.Sub(r.steady) > maxLead && !isUnset(r.steady) {
 		return r.steady
 	}
 	return later(r.steady, r.Wall)
-}
-
-// Plausible reports whether the results of End may be stored for good: Wall is at most 180 days ahead of Trusted, or
-// Trusted comes from a clock that was never set.
-func (r Reading) Plausible() bool { return !r.isFarAheadOf(r.Trusted) }
-
-func (r Reading) isFarAheadOf(date time.Time) bool {
-	return r.Wall.Sub(date) > maxLead && !isUnset(date)
 }
 
 // Begin returns the Period of a lock that begins now, lasts for length, and is stored with the end date until. It is
@@ -80,6 +72,12 @@ func (r Reading) End(until time.Time, p Period) time.Time {
 		end = limit.Truncate(time.Second).Add(time.Second)
 	}
 	return later(until, end)
+}
+
+// Left returns how much of a lock's period remains, or 0 for a lock until a fixed date. Unlike an end date, it does not
+// depend on whether the machine's date is right, so another store can Begin a period of that length.
+func (r Reading) Left(until time.Time, p Period) time.Duration {
+	return max(0, min(p.Ends-r.Ran, r.End(until, p).Sub(r.Latest())))
 }
 
 // correction is a forward jump of the date, which may have been behind by as much in the epochs First to Last.
