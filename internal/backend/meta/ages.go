@@ -34,12 +34,14 @@ func AcceptDate(ctx context.Context, s *Store) error {
 	})
 }
 
-// SaveDateCorrection durably stores the age clock if the date has jumped forward since the last call. Call it regularly:
-// after a reboot, a jump that no transaction has followed would look like downtime. Once there has been a jump, it also
-// stores the clock every interval, because running time ends the extensions of locks. Safe for concurrent use.
+// SaveDateCorrection durably stores the age clock if the date has jumped forward or been verified since the last call. Call
+// it regularly: after a reboot, a jump that no transaction has followed would look like downtime. After a jump, and while the
+// date is unverified, it also stores the clock every interval, because running time ends the extensions of locks. Safe
+// for concurrent use.
 func SaveDateCorrection(ctx context.Context, s *Store, interval time.Duration) error {
 	now, saved := s.Ages(), s.savedAges.Load()
-	if now.Epoch == 0 || now.Epoch == saved.Epoch && now.Ran-saved.Ran < interval {
+	changed := now.Epoch != saved.Epoch || now.Unverified != saved.Unverified
+	if due := (now.Epoch != 0 || now.Unverified) && now.Ran-saved.Ran >= interval; !changed && !due {
 		return nil
 	}
 	err := s.update(ctx, kv.UpdateOptions{Sync: true}, func(w kv.Tx) error { return putAges(w, s.ages) })
@@ -69,7 +71,10 @@ func decodePeriod(v []byte) age.Period {
 
 // startAges continues the stored clock.
 func (s *Store) startAges(r kv.Reader, opts *Options) error {
-	o := age.Options{Clock: s.clock, Uptime: opts.Uptime, Boot: opts.Boot, Stepped: opts.Stepped}
+	o := age.Options{Clock: s.clock, Uptime: opts.Uptime, Boot: opts.Boot, Stepped: opts.Stepped, Unverified: opts.unverified}
+	if o.Unverified == nil && opts.Boot != "" { // else the machine is simulated
+		o.Unverified = age.MachineUnverified
+	}
 	v, _, err := r.Get(namedKey(tabSetting, retentionClockSetting))
 	if err != nil {
 		return err
@@ -86,7 +91,7 @@ func (s *Store) startAges(r kv.Reader, opts *Options) error {
 		return err
 	}
 	s.ages = age.New(o)
-	s.savedAges.Store(&age.Reading{}) // New may have found a correction
+	s.savedAges.Store(&age.Reading{Unverified: s.Ages().Unverified}) // epoch 0, because New may have found a correction
 	return nil
 }
 

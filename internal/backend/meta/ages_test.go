@@ -19,10 +19,15 @@ type lockedStore struct {
 	uptime time.Duration
 	file   fsapi.Ino
 	sent   SnapshotRange
+
+	unverified bool
 }
 
 func newLockedStore(t *testing.T) *lockedStore {
-	l := &lockedStore{fixture: newFixture(t)}
+	return lockOn(t, &lockedStore{fixture: newFixture(t)})
+}
+
+func lockOn(t *testing.T, l *lockedStore) *lockedStore {
 	l.reboot()
 	l.file = l.make(fsapi.RootIno, "f", fsapi.TypeRegular)
 	l.ok(l.retain(l.file, policy.Retained{Mode: policy.Compliance, Until: onDay(7), Period: 7 * oneDay}, false))
@@ -42,7 +47,9 @@ func (l *lockedStore) ok(err error) {
 
 func (l *lockedStore) reboot() {
 	var err error
-	l.s, err = Open(l.t.Context(), l.e, Options{Clock: l.clock, Uptime: func() time.Duration { return l.uptime }})
+	l.s, err = Open(l.t.Context(), l.e, Options{
+		Clock: l.clock, Uptime: func() time.Duration { return l.uptime }, unverified: func() bool { return l.unverified },
+	})
 	l.ok(err)
 }
 
@@ -94,6 +101,23 @@ func TestIdleStoreRemembersThatLockHasEnded(t *testing.T) {
 	l.run(8)
 	l.reboot()
 	l.ok(l.remove(fsapi.RootIno, "f", UnlinkDelete))
+}
+
+// A machine without a clock battery loses power, and next boots with a date that is five days later.
+func TestRebootWithUnverifiedDate(t *testing.T) {
+	for verified, end := range map[bool]int{false: 12, true: 7} {
+		l := lockOn(t, &lockedStore{fixture: newFixture(t), unverified: true})
+		l.unverified = !verified
+		l.jump(0) // the store is idle
+		l.clock.Advance(5 * oneDay)
+		l.unverified = false
+		l.reboot()
+		l.ok(AcceptDate(t.Context(), l.s))
+		l.endsOn(end)
+		if s, err := l.s.SnapshotByName(t.Context(), l.vol, "kept"); err != nil || !s.Until.Equal(onDay(end)) {
+			t.Errorf("the snapshot is kept until %v (%v), want %v", s.Until, err, onDay(end))
+		}
+	}
 }
 
 func TestExtensionOutlastsOlderLeader(t *testing.T) {

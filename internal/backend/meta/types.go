@@ -134,6 +134,8 @@ type Options struct {
 	Boot string
 	// Stepped is age.Options.Stepped.
 	Stepped time.Duration
+	// unverified replaces age.MachineUnverified in tests.
+	unverified func() bool
 	// MinTime is an optional lower bound for timestamps: the time of the last change by another machine, whose clock may
 	// be ahead.
 	MinTime time.Time

@@ -30,6 +30,8 @@ type Reading struct {
 	Trusted time.Time     // the date without the gaps that are on probation, and without steps back
 	Epoch   uint64        // advances when the date is corrected forward
 	Ran     time.Duration // for how long the servers of the store have run
+	// Unverified means that nothing has confirmed the date since the machine booted without a clock battery.
+	Unverified bool
 
 	steady      time.Time // the date at the start of the process plus monotonic time, and at least Trusted
 	gaps        []gap

@@ -16,6 +16,8 @@ type machine struct {
 	date   *clocktest.Manual
 	up     time.Duration
 	bootID string
+	// unverified is set while it has neither a clock battery nor a time server.
+	unverified bool
 }
 
 func newMachine(stored []byte) *machine {
@@ -29,7 +31,10 @@ func (m *machine) boot(stored []byte) {
 	if m.Clock != nil {
 		history, _ = m.EncodeHistory()
 	}
-	m.Clock = New(Options{Clock: m.date, Uptime: func() time.Duration { return m.up }, Stored: stored, History: history, Boot: m.bootID})
+	m.Clock = New(Options{
+		Clock: m.date, Uptime: func() time.Duration { return m.up }, Stored: stored, History: history, Boot: m.bootID,
+		Unverified: func() bool { return m.unverified },
+	})
 }
 
 func (m *machine) run(d time.Duration) { m.up += d; m.step(d) }

@@ -52,6 +52,8 @@ type state struct {
 	Ahead   excursion     `json:"ahead,omitzero"`
 	Boot    string        `json:"boot,omitempty"`      // Options.Boot
 	Uptime  time.Duration `json:"uptime_ns,omitempty"` // of that boot, at Wall
+	// Unverified is set while Options.Unverified has held throughout that boot, and nobody has accepted the date.
+	Unverified bool `json:"unverified,omitempty"`
 
 	history `json:"-"` // stored apart, because releases before 0.27.0 drop the fields that they do not know
 }
@@ -125,6 +127,9 @@ type Options struct {
 	// Boot identifies the boot that Uptime counts from; "" if unknown. Within one boot, a date that was corrected while
 	// no server ran can be told from downtime.
 	Boot string
+	// Unverified reports whether the machine knows that its date may be behind, as MachineUnverified does; nil: never. If
+	// a boot ends that way, locks do not count the time until the next start as downtime.
+	Unverified func() bool
 	// History is the last result of Clock.EncodeHistory, or nil.
 	History []byte
 	// Stored is the last result of Clock.Encode, from any machine. If it is missing or malformed, the later of the
@@ -135,6 +140,9 @@ type Options struct {
 	// may have been behind by as much, so locks do not count that part of the time since Stored as downtime.
 	Stepped time.Duration
 }
+
+// unverified must be called before the date is read, so that a date from before a correction never counts as verified.
+func (o *Options) unverified() bool { return o.Unverified != nil && o.Unverified() }
 
 // Clock follows the date of one store. Safe for concurrent use.
 type Clock struct {
@@ -148,6 +156,7 @@ type Clock struct {
 
 // New returns a clock that goes on from o.Stored.
 func New(o Options) *Clock {
+	unverified := o.unverified()
 	c := &Clock{o: o, start: o.Clock.Now()}
 	wall := c.start.UTC().Round(0)
 	if json.Unmarshal(o.Stored, &c.state) != nil || !c.state.valid() {
@@ -157,11 +166,15 @@ func New(o Options) *Clock {
 	if json.Unmarshal(o.History, &s.history) != nil {
 		s.history = history{}
 	}
+	sameBoot := o.Boot != "" && o.Boot == s.Boot && uptime >= s.Uptime
 	if !s.isBehind() && !isUnset(s.Wall) { // else advance records the correction
 		step, resolution := min(o.Stepped, wall.Sub(s.Wall)), startResolution
-		if o.Boot != "" && o.Boot == s.Boot && uptime >= s.Uptime {
+		switch {
+		case sameBoot:
 			step, resolution = wall.Sub(s.Wall.Add(uptime-s.Uptime)), Resolution
-		} else {
+		case s.Unverified: // any part of the step may be a correction
+			step = wall.Sub(s.Wall)
+		default:
 			s.confirm()
 		}
 		if step > resolution {
@@ -170,6 +183,7 @@ func New(o Options) *Clock {
 	}
 	s.advance(wall, 0, true)
 	s.Boot, s.Uptime, c.steady = o.Boot, uptime, wall
+	s.Unverified = unverified && (s.Unverified || !sameBoot)
 	return c
 }
 
@@ -181,6 +195,7 @@ func (c *Clock) uptimeAt(now time.Time) time.Duration {
 }
 
 func (c *Clock) advanceLocked() {
+	c.state.Unverified = c.state.Unverified && c.o.unverified()
 	now := c.o.Clock.Now()
 	uptime := c.uptimeAt(now)
 	elapsed := max(0, uptime-c.state.Uptime)
@@ -198,7 +213,7 @@ func (c *Clock) Read() Reading {
 	c.advanceLocked()
 	s := &c.state
 	return Reading{
-		Wall: s.Wall, Trusted: s.Trusted, Epoch: s.Epoch, Ran: s.Ran,
+		Wall: s.Wall, Trusted: s.Trusted, Epoch: s.Epoch, Ran: s.Ran, Unverified: s.Unverified,
 		steady: c.steady, gaps: s.Gaps, ahead: s.Ahead, corrections: s.Corrections,
 	}
 }
@@ -214,7 +229,7 @@ func (c *Clock) Accept() {
 		s.Ahead = excursion{Peak: later(s.Ahead.Peak, s.Trusted), Ended: s.Wall}
 	}
 	s.dropGaps(func(g gap) bool { return g.Downtime })
-	s.Trusted, c.steady = s.Wall, s.Wall
+	s.Trusted, c.steady, s.Unverified = s.Wall, s.Wall, false
 }
 
 // Encode returns the current state, for Options.Stored. It fails only for a date after the year 9999.

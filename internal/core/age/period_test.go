@@ -20,6 +20,13 @@ func TestPeriods(t *testing.T) {
 	step := func(d time.Duration) story { return func(m *machine) { m.step(d) } }
 	restart := func(d time.Duration) story { return func(m *machine) { m.restart(d) } }
 	bornUnset := func(m *machine) { m.date.Advance(-60 * year); m.boot(nil) }
+	bootUnverified := func(m *machine) { m.unverified = true; m.restart(0) }
+	bootVerified := func(m *machine, d time.Duration) {
+		stored, _ := m.Encode()
+		m.unverified = false
+		m.date.Advance(d)
+		m.boot(stored)
+	}
 	for _, c := range []struct {
 		name          string
 		before, after story
@@ -49,6 +56,15 @@ func TestPeriods(t *testing.T) {
 			m.date.Advance(12 * day)
 			m.boot(stored)
 			m.bootID = ""
+		}},
+		{name: "unverified until a reboot", before: bootUnverified, after: func(m *machine) { m.run(day); bootVerified(m, 10*day) }, left: 6 * day},
+		{name: "unverified for several boots", before: bootUnverified, after: func(m *machine) { m.restart(time.Hour); m.restart(0); bootVerified(m, 3*year) }, left: week},
+		{name: "partly corrected, and unverified", before: bootUnverified, after: func(m *machine) { m.step(day); bootVerified(m, 10*day) }, left: week},
+		{name: "verified by a time server", before: bootUnverified, after: func(m *machine) { m.unverified = false; m.restart(2 * day) }, left: 5 * day},
+		{name: "verified by a person", before: bootUnverified, after: func(m *machine) { m.Accept(); bootVerified(m, 2*day) }, left: 5 * day},
+		{name: "verified earlier in the boot", before: func(m *machine) { m.bootID = "a"; m.restart(0); bootUnverified(m) }, left: 5 * day, after: func(m *machine) {
+			m.bootID = ""
+			bootVerified(m, 2*day)
 		}},
 		{name: "the next leader has the right date", before: nothing, left: week, after: func(m *machine) {
 			o := m.o
