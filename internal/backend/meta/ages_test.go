@@ -95,6 +95,35 @@ func TestMistakenJumpIsNotStored(t *testing.T) {
 	l.endsOn(7)
 }
 
+// A mount, and the S3 door for a volume in another metadata group, set a legal hold by writing back the attribute.
+func TestHoldDoesNotStoreMistakenJump(t *testing.T) {
+	l := newLockedStore(t)
+	l.jump(1000)
+	l.ok(l.retain(l.file, policy.Retained{Mode: policy.Compliance, Until: onDay(1007), Hold: true}, false))
+	l.endsOn(1007)
+	l.jump(-1000)
+	l.endsOn(7)
+}
+
+// The S3 door, and a command on the server's machine, send an end by the date that has jumped.
+func TestCallersEndDoesNotStoreMistakenJump(t *testing.T) {
+	for asked, kept := range map[int]int{1007: 7, 500: 500, 2000: 2000} {
+		l := newLockedStore(t)
+		l.jump(1000)
+		l.file = l.make(fsapi.RootIno, "new", fsapi.TypeRegular)
+		l.ok(l.retain(l.file, policy.Retained{Mode: policy.Compliance, Until: onDay(asked), Period: 7 * oneDay}, false))
+		_, err := l.s.CreateSnapshot(t.Context(), l.vol, Snapshot{Name: "new", Until: onDay(asked), Period: 7 * oneDay})
+		l.ok(err)
+		l.endsOn(max(asked, 1007))
+		l.jump(-1000)
+		l.run(7)
+		l.endsOn(kept)
+		if s, err := l.s.SnapshotByName(t.Context(), l.vol, "new"); err != nil || !s.Until.Equal(onDay(kept)) {
+			t.Errorf("the snapshot is kept until %v (%v), want %v", s.Until, err, onDay(kept))
+		}
+	}
+}
+
 func TestIdleStoreRemembersThatLockHasEnded(t *testing.T) {
 	l := newLockedStore(t)
 	l.jump(10)

@@ -135,8 +135,13 @@ func (tx *Tx) SetRetention(in *Inode, r policy.Retained, override bool) error {
 
 // change returns the lock that setting r results in, or fsapi.Immutable.
 func (l fileLock) change(ino fsapi.Ino, r policy.Retained, override bool, now age.Reading) (fileLock, error) {
+	if end := now.Bound(r.Period, r.Until); end.After(l.stored.Until) {
+		r.Until = end
+	}
 	old, next := l.effective(now), fileLock{r, now.Begin(r.Period, r.Until)}
-	if r.Mode != "" && r.Period == 0 && (r.SameEnd && r.Until.Equal(old.Until) || r.Until.Equal(l.stored.Until)) {
+	// A change through the attribute cannot say SameEnd, and must not make a jump of years permanent either.
+	sameEnd := r.SameEnd || old.Until.Sub(l.stored.Until) > age.MaxLead
+	if r.Mode != "" && r.Period == 0 && (sameEnd && r.Until.Equal(old.Until) || r.Until.Equal(l.stored.Until)) {
 		next.stored.Until, next.period = l.stored.Until, l.period
 	}
 	// The stored ends count too, because a jump of the date may be taken back.

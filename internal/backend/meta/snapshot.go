@@ -136,7 +136,9 @@ func (s *Store) ImportSnapshot(ctx context.Context, vol fsapi.VolumeID, snap Sna
 	if err := s.reserveNumbers(ctx, v, numbersLow); err != nil {
 		return Snapshot{}, err
 	}
-	period := s.Ages().Begin(snap.Period, snap.Until)
+	now := s.Ages()
+	snap.Until = now.Bound(snap.Period, snap.Until)
+	period := now.Begin(snap.Period, snap.Until)
 	snap.Deleting, snap.Held, snap.Period = false, 0, 0
 	err = s.changeVolume(ctx, vol, func(w kv.Tx, rec *volumeRecord) error {
 		limit := fsapi.Ino(v.numbers.peek())

@@ -6,9 +6,9 @@ import (
 )
 
 const (
-	// maxLead is how far the machine's date may have jumped forward, and still be written into a lock. It bounds
+	// MaxLead is how far the machine's date may have jumped forward, and still be written into a lock. It bounds
 	// what a mistaken date adds to a lock for good.
-	maxLead = 180 * 24 * time.Hour
+	MaxLead = 180 * 24 * time.Hour
 
 	maxCorrections = 32 // beyond this, neighbours are merged
 )
@@ -35,10 +35,20 @@ func (p Period) Rebase(from, to time.Time) Period {
 // Start returns the date from which to compute the stored end of a lock that begins now. It includes all downtime, and
 // leaves out only a jump of over 180 days that this process has seen and nobody has accepted.
 func (r Reading) Start() time.Time {
-	if r.Wall.Sub(r.steady) > maxLead && !isUnset(r.steady) {
+	if r.Wall.Sub(r.steady) > MaxLead && !isUnset(r.steady) {
 		return r.steady
 	}
 	return later(r.steady, r.Wall)
+}
+
+// Bound returns the end to store for a lock that begins now, lasts for length, and was asked for until a date. A door or a
+// client computes that date from the machine's, so it can include a jump that Start leaves out.
+func (r Reading) Bound(length time.Duration, until time.Time) time.Time {
+	const slack = 24 * time.Hour // an upload takes time
+	if end := r.Start().Add(length); length > 0 && until.Sub(end) > MaxLead && until.Sub(r.Wall.Add(length)).Abs() <= slack {
+		return end.Truncate(time.Second)
+	}
+	return until
 }
 
 // Begin returns the Period of a lock that begins now, lasts for length, and is stored with the end date until. It is
