@@ -4,11 +4,14 @@ import (
 	"context"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/localmount"
 	"github.com/strakefs/strake/internal/vfs/offline"
 )
 
 // mountedFS is the FS that the kernel's mount serves.
 type mountedFS struct{ *offline.FS }
+
+var _ localmount.Spool = mountedFS{}
 
 // onlyPagesKey marks the context of a localmount.Server.Sync that must not call the server's Syncfs.
 type onlyPagesKey struct{}

@@ -31,9 +31,10 @@ type privateDoor struct {
 const socketsDir = "/tmp"
 
 func openDoor(o *Options, log *slog.Logger) (*privateDoor, error) {
+	spool, _ := o.FS.(Spool)
 	door, err := nfs.New(nfs.Options{
 		Volumes: oneVolume{o.FS}, Exports: []export.Export{{Path: "/", Squash: export.SquashNone, ReadOnly: o.ReadOnly}},
-		Key: []byte(rand.Text()), Users: o.users(), Remote: o.Shared, Log: log,
+		Key: []byte(rand.Text()), Users: o.users(), Remote: o.Shared, Spool: spool, Log: log,
 	})
 	if err != nil {
 		return nil, err

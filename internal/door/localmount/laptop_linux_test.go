@@ -2,6 +2,7 @@ package localmount
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -9,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/host"
+	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/offline"
 	"github.com/strakefs/strake/internal/vfs/remote"
 	"github.com/strakefs/strake/test/harness"
@@ -24,6 +27,7 @@ import (
 )
 
 // laptopBoot mounts the private door with the options of mountArgs that Linux has, and runs a script as the owner.
+// Its loop serves guestKernel.
 const laptopBoot = `set -e
 modprobe -a nfs nfsv3
 attach() { mount -t nfs -o vers=3,proto=tcp,port=%[1]d,mountport=%[1]d,mountproto=tcp,hard,nolock,actimeo=1,nosharecache server:/ $1; }
@@ -31,6 +35,7 @@ attach /mnt
 mkdir -p /media
 mkfifo -m 666 /tmp/mount /tmp/mounted
 { read -r </tmp/mount; attach /media || true; echo >/tmp/mounted; } &
+while exec 5<>/dev/tcp/server/%d && read -r <&5; do sync -f /mnt && echo >&5; done &>/dev/null &
 control=%d setpriv --reuid 501 --regid 20 --clear-groups bash -c "$(cat %q)"
 `
 
@@ -51,12 +56,14 @@ func TestLaptopThroughKernel(t *testing.T) {
 	harness.Until(t, "the session", presence.Connected)
 	o := options(t)
 	o.FS, o.Owner, o.Shared = fs, &user.Uid, true
-	door, control := network.Listen(), network.Listen()
-	go relay(door, mounted(t, o, &fakeKernel{}).door.socket)
+	door, syncs, control := network.Listen(), network.Listen(), network.Listen()
+	kernel := &guestKernel{syncs: syncs}
+	go relay(door, mounted(t, o, kernel).door.socket)
 
 	script, err := filepath.Abs("testdata/laptop.sh")
 	must(t, err)
-	machine := network.Start(fmt.Sprintf(laptopBoot, door.Addr().(*net.TCPAddr).Port, control.Addr().(*net.TCPAddr).Port, script))
+	port := func(l net.Listener) int { return l.Addr().(*net.TCPAddr).Port }
+	machine := network.Start(fmt.Sprintf(laptopBoot, port(door), port(syncs), port(control), script))
 	for !machine.Ended() {
 		must(t, control.SetDeadline(time.Now().Add(100*time.Millisecond)))
 		c, err := control.Accept()
@@ -71,8 +78,10 @@ func TestLaptopThroughKernel(t *testing.T) {
 			line.setDown(true)
 			harness.Until(t, "the mount is away", presence.Away)
 		} else {
+			editInPlace(t, line, "waiting", "cached", "closed")
+			cli("rm", "/home/anna/deleted")
 			line.setDown(false)
-			harness.Until(t, "the mount is back", func() bool { return !presence.Away() })
+			harness.Until(t, "the kernel's write-back", kernel.flushed.Load)
 		}
 		fmt.Fprintln(c)
 		must(t, c.Close())
@@ -83,6 +92,42 @@ func TestLaptopThroughKernel(t *testing.T) {
 	if got := cli("cat", "/home/anna/draft"); got != "late\n" {
 		t.Errorf("the server has %q of the write during the outage", got)
 	}
+}
+
+// guestKernel is a fakeKernel whose write-back is that of the machine.
+type guestKernel struct {
+	fakeKernel
+	syncs   net.Listener
+	flushed atomic.Bool
+}
+
+func (k *guestKernel) writeBack(context.Context, string) error {
+	c, err := k.syncs.Accept()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	fmt.Fprintln(c)
+	_, err = c.Read(make([]byte, 1))
+	k.flushed.Store(err == nil)
+	return err
+}
+
+// editInPlace overwrites files in Anna's home from her other computer.
+func editInPlace(t *testing.T, line *uplink, names ...string) {
+	t.Helper()
+	ctx := t.Context()
+	fs, err := remote.Open(ctx, remote.Options{Host: "desktop", Dial: (&uplink{server: line.server}).dial, SinceBoot: host.Uptime})
+	must(t, err)
+	for _, name := range names {
+		a, err := vfs.Walk(ctx, fs, fsapi.Root, "/home/anna/"+name, true)
+		must(t, err)
+		f, err := fs.Open(ctx, fsapi.Root, a.Ino, vfs.OpenWrite|vfs.OpenTrunc)
+		must(t, err)
+		_, err = f.WriteAt(ctx, []byte("the desktop's version\n"), 0)
+		must(t, errors.Join(err, f.Close()))
+	}
+	must(t, fs.Close(ctx))
 }
 
 // serveAnna starts a server that normalizes names. It returns its command line, and the connection of a person.

@@ -10,6 +10,7 @@ import (
 	"context"
 
 	"github.com/strakefs/strake/internal/door/fuse"
+	"github.com/strakefs/strake/internal/door/nfs"
 )
 
 // Options of Mount. An NFS mount ignores those that tune FUSE.
@@ -20,6 +21,14 @@ type Options struct {
 	Owner *uint32
 	// Volume is the name by which WriteBackVolume selects the mount. It is empty for the mount of a session.
 	Volume string
+}
+
+// Spool is an optional interface of Options.FS, for a session that can lose its server. An NFS mount needs it, because
+// the kernel keeps dirty pages through an outage.
+type Spool interface {
+	nfs.Spool
+	// TrackPageCache is called before the mount. writeBack sends the kernel's dirty pages, and ctx ends with the mount.
+	TrackPageCache(ctx context.Context, writeBack func(context.Context) error)
 }
 
 // Server is a mounted FS. Its methods behave like those of fuse.Server. It is safe for concurrent use.

@@ -52,8 +52,8 @@ type nfsMount struct {
 	hides  bool
 	log    *slog.Logger
 
-	done chan struct{}
-	end  func() // closes done, once
+	done <-chan struct{}
+	end  func() // closes done
 
 	unmount sync.Mutex // serializes Unmount
 	gone    bool       // guarded by unmount
@@ -86,8 +86,7 @@ func mountNFS(o *Options, k kernel) (Server, error) {
 	if o.PlainCache != 0 {
 		return nil, fsapi.Errorf(fsapi.NotSupported, "the mount option plain_cache works on Linux only: leave it out")
 	}
-	m := &nfsMount{kernel: k, fs: o.FS, log: cmp.Or(o.Log, slog.Default()), done: make(chan struct{})}
-	m.end = sync.OnceFunc(func() { close(m.done) })
+	m := &nfsMount{kernel: k, fs: o.FS, log: cmp.Or(o.Log, slog.Default())}
 	if err := m.prepare(o.Dir); err != nil {
 		return nil, err
 	}
@@ -95,7 +94,13 @@ func mountNFS(o *Options, k kernel) (Server, error) {
 	if m.door, err = openDoor(o, m.log); err != nil {
 		return nil, err
 	}
+	ctx, end := context.WithCancel(context.Background())
+	m.done, m.end = ctx.Done(), end
+	if spool, ok := o.FS.(Spool); ok {
+		spool.TrackPageCache(ctx, m.writeBack)
+	}
 	if err := m.run(mountProgram, mountArgs(o, m.door.socket, m.dir)...); err != nil {
+		defer m.end()
 		err = fsapi.Errorf(fsapi.IO, "mount on %s, which must be a directory of this user: %w", o.Dir, err)
 		return nil, errors.Join(err, m.forceUnmount(), m.door.close()) // it may be mounted although the program was too slow
 	}

@@ -76,7 +76,7 @@ func options(t *testing.T) *Options {
 	return &Options{Options: fuse.Options{FS: model.New(model.Options{}), Dir: filepath.Join(t.TempDir(), "new"), Log: slog.New(slog.DiscardHandler)}}
 }
 
-func mounted(t *testing.T, o *Options, k *fakeKernel) *nfsMount {
+func mounted(t *testing.T, o *Options, k kernel) *nfsMount {
 	t.Helper()
 	s, err := mountNFS(o, k)
 	if err != nil {

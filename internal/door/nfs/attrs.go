@@ -24,7 +24,7 @@ func (c *call) getattr() {
 	t, err := c.findIf(nfs3.ReadHandle(&c.r.Args), c.fsal.CheckReadable)
 	c.appendStatus(err)
 	if err == nil {
-		n := attrOf(t.Volume, &t.Attrs)
+		n := attrOf(t, &t.Attrs)
 		c.r.Results = n.Append(c.r.Results)
 	}
 }

@@ -196,7 +196,7 @@ func (c *call) appendPostOp(t *fsal.Target, a *fsapi.Attr) {
 		c.r.Results = nfs3.AppendPost(c.r.Results, nil)
 		return
 	}
-	n := attrOf(t.Volume, a)
+	n := attrOf(t, a)
 	c.r.Results = nfs3.AppendPost(c.r.Results, &n)
 }
 
@@ -209,7 +209,7 @@ func (c *call) appendWcc(t *fsal.Target, changes uint64) {
 		c.r.Results = nfs3.AppendWcc(c.r.Results, nil, nil)
 		return
 	}
-	n := attrOf(t.Volume, after)
+	n := attrOf(t, after)
 	var b *nfs3.WccAttr
 	if changes == 0 && after.Change == t.Attrs.Change || changes == 1 && fsal.ChangedOnce(t.Attrs.Change, after) {
 		b = &nfs3.WccAttr{Size: uint64(t.Attrs.Size), Mtime: nfs3.TimeOf(t.Attrs.Mtime), Ctime: nfs3.TimeOf(t.Attrs.Ctime)}

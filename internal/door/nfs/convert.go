@@ -8,12 +8,16 @@ import (
 )
 
 // attrOf converts attributes to a fattr3.
-func attrOf(volume fsapi.VolumeID, a *fsapi.Attr) nfs3.Attr {
+func attrOf(t *fsal.Target, a *fsapi.Attr) nfs3.Attr {
+	if t.Original != 0 { // clients reject a new fileid, and look a name up again if its file has no links (N3)
+		a = new(*a)
+		a.Ino, a.Nlink = t.Original, 0
+	}
 	major, minor := fsal.SplitDev(a.Rdev)
 	return nfs3.Attr{
 		Type: fsal.TypeOf(a.Type), Mode: a.Mode, Nlink: a.Nlink, Uid: a.Uid, Gid: a.Gid, Size: uint64(a.Size), Used: uint64(a.Used),
 		Major: major, Minor: minor,
-		FSID: uint64(volume), FileID: a.Serial(), Atime: nfs3.TimeOf(a.Atime), Mtime: nfs3.TimeOf(a.Mtime), Ctime: nfs3.TimeOf(a.Ctime),
+		FSID: uint64(t.Volume), FileID: a.Serial(), Atime: nfs3.TimeOf(a.Atime), Mtime: nfs3.TimeOf(a.Mtime), Ctime: nfs3.TimeOf(a.Ctime),
 	}
 }
 

@@ -45,20 +45,23 @@ func (c *call) read() {
 
 func (c *call) write() {
 	args := nfs3.ReadWrite(&c.r.Args)
-	t, err := c.findForChange(args.Handle)
-	var f *fsal.File
-	if err == nil {
-		f, err = c.fsal.Open(t, vfs.OpenWrite)
-	}
-	if err != nil {
-		c.appendStatus(fsal.Stale(err))
-		c.appendWcc(t, 0)
-		return
-	}
-	defer f.Unref()
-	verf, err := c.fsal.Write(f, args.Data, args.Offset, args.Stable != nfs3.Unstable)
+	var t *fsal.Target
+	var verf, changes uint64
+	err := c.fsal.GuardWrite(args.Handle, args.Data, args.Offset, func() (err error) {
+		if t, err = c.findForChange(args.Handle); err != nil {
+			return fsal.Stale(err)
+		}
+		f, err := c.fsal.Open(t, vfs.OpenWrite)
+		if err != nil {
+			return fsal.Stale(err)
+		}
+		defer f.Unref()
+		changes = 1
+		verf, err = c.fsal.Write(f, args.Data, args.Offset, args.Stable != nfs3.Unstable)
+		return err
+	})
 	c.appendStatus(err)
-	c.appendWcc(t, 1)
+	c.appendWcc(t, changes)
 	if err != nil {
 		return
 	}

@@ -29,6 +29,9 @@
 // vfs.ErrAway becomes NFS3ERR_IO. Only WRITE and COMMIT are delayed, because an error would make the kernel discard
 // data that it has accepted from a program. ACCESS refuses to let programs open further files for writing.
 //
+// Another client may have changed the file by the time that a delayed or cached WRITE arrives. Options.Spool then
+// puts it into a conflict copy, to which the filehandle refers from then on. The file gets a new filehandle.
+//
 // # Permissions
 //
 // With AUTH_SYS the client asserts the user's identity, and the exports say which clients are trusted. File

@@ -35,10 +35,15 @@ type Options struct {
 	Writers *roam.Table
 	// Remote means that the volumes are accessed through sessions with a cluster's leader.
 	Remote bool
+	// Spool is set if the only volume is the session of a mount. NFSv4 does not use it.
+	Spool Spool
 	// V4, if set, enables NFSv4.1 and NFSv4.2. New fills in its Layer, Key and Log.
 	V4  *compound.Options
 	Log *slog.Logger
 }
+
+// Spool is the type of Options.Spool.
+type Spool = fsal.Spool
 
 // Door is the NFS server. It is safe for concurrent use.
 type Door struct {
@@ -53,7 +58,7 @@ type Door struct {
 func New(o Options) (*Door, error) {
 	layer, err := fsal.New(fsal.Options{
 		Volumes: o.Volumes, Exports: o.Exports, Groups: o.Groups, Users: o.Users, Key: o.Key,
-		Writers: o.Writers, Remote: o.Remote, Log: o.Log,
+		Writers: o.Writers, Remote: o.Remote, Spool: o.Spool, Log: o.Log,
 	})
 	if err != nil {
 		return nil, err

@@ -60,7 +60,7 @@ func (fs *FS) Statfs(ctx context.Context, ino fsapi.Ino) (fsapi.StatFS, error) {
 
 // Getattr implements vfs.FS.
 func (fs *FS) Getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error) {
-	a, err := callInode(ctx, fs, ino, func(ctx context.Context) (fsapi.Attr, error) { return fs.session.Getattr(ctx, ino) })
+	a, err := callInode(ctx, fs, ino, func(ctx context.Context) (fsapi.Attr, error) { return fs.observedAttr(ctx, ino) })
 	if n := fs.cached(err, ino); n != nil && (!fs.cache.outdated(n) || fs.cache.hasContent(&n.Attr)) {
 		return n.Attr, nil
 	}
@@ -78,7 +78,7 @@ func (fs *FS) cached(err error, ino fsapi.Ino) *node {
 
 // Lookup implements vfs.FS.
 func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error) {
-	a, err := fs.session.Lookup(ctx, c, dir, name)
+	a, err := fs.observed(func() (fsapi.Attr, error) { return fs.session.Lookup(ctx, c, dir, name) })
 	if unreachable(err) {
 		return fs.cache.lookup(dir, name)
 	}
@@ -94,6 +94,9 @@ func (fs *FS) Access(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, want uin
 	_, err := callInode(ctx, fs, ino, func(ctx context.Context) (struct{}, error) {
 		return struct{}{}, fs.session.Access(ctx, c, ino, want)
 	})
+	if err == nil && want&mayWrite != 0 && fs.kernel.enabled.Load() { // the only sign that an NFS client opens it for writing
+		fs.locations.find(ctx, ino)
+	}
 	n := fs.cached(err, ino)
 	if n == nil || want&mayWrite != 0 && n.Attr.Type == fsapi.TypeRegular {
 		return err
@@ -251,6 +254,7 @@ func (fs *FS) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name stri
 	parent := fs.locations.find(ctx, dir)
 	a, err := fs.session.Mknod(ctx, c, dir, name, n)
 	if err == nil {
+		fs.kernel.rebase(&a)
 		fs.locations.named(&a, parent, name)
 		fs.cache.markDirty(dir)
 	}
@@ -279,12 +283,17 @@ func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.S
 		}
 	}
 	p := fs.locations.find(ctx, ino)
+	connection := fs.session.Presence.Connections()
 	a, err := fs.session.Setattr(ctx, c, ino, s)
 	if err != nil {
 		return a, err
 	}
 	fs.locations.touched(p, &a)
 	if s.Size != nil {
+		if *s.Size == 0 {
+			fs.kernel.rebase(&a)
+		}
+		fs.observe(&a, connection, true)
 		fs.shadows.write(ino, nil, *s.Size, true)
 		fs.supersedeLoss(ino, *s.Size, fsapi.MaxFileSize)
 		fs.cache.noteWritten(ino)

@@ -49,19 +49,20 @@ const readAccess = 4 // R_OK
 // It is named as a conflict copy, unless it is a new file that nothing keeps from its own name.
 func (d *delivery) create(dir fsapi.Ino, name string, base *fsapi.Attr, ours bool) error {
 	partial := d.Damaged || d.Unfinished || d.needsServer() && !ours
-	to, exists, err := d.chooseName(dir, name, partial)
+	to, ino, err := d.chooseName(dir, name, partial)
 	if err != nil {
 		return err
 	}
-	if !exists {
+	if ino == 0 {
 		n := vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600} // the user has not allowed others to read a conflict copy
 		if to == name {
 			n = *d.Made
 		}
-		if err := d.publish(dir, to, n, base); err != nil {
+		if ino, err = d.publish(dir, to, n, base); err != nil {
 			return err
 		}
 	}
+	d.holder = ino
 	if d.Damaged {
 		d.drop("has lost writes that this computer's disk has damaged. %q has the others", to)
 	} else if partial && (base == nil || d.Lineage.WentBack(base)) {
@@ -74,8 +75,9 @@ func (d *delivery) create(dir fsapi.Ino, name string, base *fsapi.Attr, ours boo
 	return nil
 }
 
-// chooseName returns the first name for a new file that is free, or at which an earlier attempt has left it.
-func (d *delivery) chooseName(dir fsapi.Ino, name string, partial bool) (to string, exists bool, err error) {
+// chooseName returns the first name for a new file that is free, or at which an earlier attempt has left it as
+// the inode existing.
+func (d *delivery) chooseName(dir fsapi.Ino, name string, partial bool) (to string, existing fsapi.Ino, err error) {
 	attempt := 1
 	if d.Made != nil && d.existing == nil && !d.Locked && !partial {
 		attempt = 0
@@ -84,24 +86,24 @@ func (d *delivery) chooseName(dir fsapi.Ino, name string, partial bool) (to stri
 		to = d.conflictName(name, attempt, partial)
 		a, err := d.session.Lookup(d.ctx, d.cred, dir, to)
 		if errors.Is(err, fsapi.NotExist) {
-			return to, false, nil
+			return to, 0, nil
 		} else if err != nil {
-			return "", false, err
+			return "", 0, err
 		}
 		same, err := d.isAppliedTo(&a)
 		if err != nil && !isRefusal(err) {
-			return "", false, err
+			return "", 0, err
 		}
 		if same && (d.Made == nil || a.Size == d.Size) {
-			return to, true, nil
+			return to, a.Ino, nil
 		}
 	}
 }
 
-func (d *delivery) publish(dir fsapi.Ino, name string, n vfs.NewNode, base *fsapi.Attr) (err error) {
+func (d *delivery) publish(dir fsapi.Ino, name string, n vfs.NewNode, base *fsapi.Attr) (_ fsapi.Ino, err error) {
 	a, f, err := d.createTemp(dir, n, vfs.OpenWrite)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	defer func() {
 		if err != nil {
@@ -116,12 +118,12 @@ func (d *delivery) publish(dir fsapi.Ino, name string, n vfs.NewNode, base *fsap
 	}
 	_ = f.Close() // setAttributes reports lost writes
 	if err != nil {
-		return err
+		return 0, err
 	}
 	if err := d.setAttributes(&a); err != nil {
-		return err
+		return 0, err
 	}
-	return d.session.Rename(d.ctx, d.cred, dir, d.tempName(), dir, name, vfs.RenameNoReplace)
+	return a.Ino, d.session.Rename(d.ctx, d.cred, dir, d.tempName(), dir, name, vfs.RenameNoReplace)
 }
 
 // copyBase writes the content on which the entry's writes are applied: the entry's own Base if it has one, and

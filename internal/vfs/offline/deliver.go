@@ -194,6 +194,7 @@ func (s *spool) end(b *batch, d *delivery, err error) {
 	lost := refused || d.dropped != ""
 	if err == nil {
 		s.recordLoss(d, lost)
+		s.onDelivered(d)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -11,10 +11,13 @@
 //     offline use. It serves only calls that the session has failed with vfs.ErrAway, so it weakens no guarantee of a
 //     connected mount.
 //
+// An NFS client keeps its dirty pages through an outage. If their file has changed meanwhile, they pass through the
+// spool too (pageCache).
+//
 // No change is accepted while the server is unreachable, and fsync succeeds only when the server has the data.
 // The package must not know how the FS is mounted or dialled.
 //
 // One goroutine refreshes the cache, one writes the journal, and one delivers the spool, with some more during a
 // replay. spool.saving is taken before the session's locks, and those before spool.mu, lossMarker.mu, cache.mu,
-// locations.mu and shadows.mu, which are leaves.
+// locations.mu and shadows.mu, which are leaves. TrackPageCache starts a fourth goroutine.
 package offline

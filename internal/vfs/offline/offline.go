@@ -43,6 +43,7 @@ type FS struct {
 	cache     cache
 	marker    lossMarker
 	pages     lostPages
+	kernel    pageCache
 
 	slowUntil atomic.Int64 // Unix nanoseconds: see callWithTimeout
 	unwatch   func()
@@ -95,7 +96,8 @@ func newFS(disk Disk, o *remote.Options) *FS {
 	fs := &FS{soft: o.Soft != 0}
 	fs.spool = spool{
 		dir: disk.Dir, volatile: disk.Volatile, host: o.Host, soft: fs.soft, log: cmp.Or(o.Log, slog.New(slog.DiscardHandler)), describe: fs.describe,
-		sendSoon: make(chan struct{}, 1), saveSoon: make(chan struct{}, 1), journal: journal{dir: disk.Dir, keyFile: disk.KeyFile},
+		onDelivered: fs.followDelivery,
+		sendSoon:    make(chan struct{}, 1), saveSoon: make(chan struct{}, 1), journal: journal{dir: disk.Dir, keyFile: disk.KeyFile},
 		journaled: map[fsapi.Ino]bool{},
 	}
 	if o.LocalUser != nil {

@@ -49,9 +49,10 @@ type delivery struct {
 	ended     bool
 
 	// The outcome.
-	lacksWrites bool   // the inode has not got the entry's content
-	conflict    string // the path of a conflict copy, or ""
-	dropped     string // lines for the loss report
+	lacksWrites bool      // the inode has not got the entry's content
+	holder      fsapi.Ino // the inode or its copy, if that has the content and no later writes; otherwise 0
+	conflict    string    // the path of a conflict copy, or ""
+	dropped     string    // lines for the loss report
 }
 
 // parallelDeliveries is how many files are sent at a time, so that they share round trips and log syncs.

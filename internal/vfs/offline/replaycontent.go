@@ -36,6 +36,7 @@ func (d *delivery) applyContent() error {
 	}
 	switch v {
 	case applied:
+		d.holder = a.Ino
 		return d.setAttributes(a)
 	case continued:
 		d.dropMode(a)

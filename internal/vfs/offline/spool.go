@@ -26,6 +26,8 @@ type spool struct {
 	log      *slog.Logger
 	session  *remote.FS
 	describe func([]remote.UnsavedInode) []*entry
+	// onDelivered is called when the outcome of an entry is final, while calls still wait for it.
+	onDelivered func(*delivery)
 
 	sendSoon, saveSoon chan struct{} // capacity 1
 	entries            atomic.Int64  // in batches

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/chans"
+	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // Presence tells whether an FS reaches its server. Safe for concurrent use.
@@ -13,8 +14,9 @@ type Presence struct {
 	fs       *FS
 	absences atomic.Uint64 // counts the returns of an FS that was away
 
-	away        chan struct{} // closed while calls fail with vfs.ErrAway; guarded by FS.mu
-	connections uint64        // counts links; guarded by FS.mu
+	away        chan struct{}   // closed while calls fail with vfs.ErrAway; guarded by FS.mu
+	connections uint64          // counts links; guarded by FS.mu
+	session     fsapi.SessionID // of the newest link; guarded by FS.mu
 }
 
 // Connected reports whether the FS has a connection that is not known to be lost.
@@ -25,6 +27,32 @@ func (p *Presence) Connections() uint64 {
 	p.fs.mu.Lock()
 	defer p.fs.mu.Unlock()
 	return p.connections
+}
+
+// Link returns Connections, and the session of the newest connection. That is 0 if there has been none.
+func (p *Presence) Link() (connections uint64, session fsapi.SessionID) {
+	p.fs.mu.Lock()
+	defer p.fs.mu.Unlock()
+	return p.connections, p.session
+}
+
+// AwaitConnection waits until Connections exceeds n. It fails once ctx has ended or the FS is closed.
+func (p *Presence) AwaitConnection(ctx context.Context, n uint64) error {
+	for ctx.Err() == nil {
+		p.fs.mu.Lock()
+		connections, changed := p.connections, p.fs.linkChanged.Next()
+		p.fs.mu.Unlock()
+		if connections > n {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		case <-p.fs.ctx.Done():
+			return fsapi.Errorf(fsapi.Closed, "the volume is closed")
+		}
+	}
+	return contextError(ctx)
 }
 
 // Away reports whether calls fail with vfs.ErrAway at present.
@@ -75,6 +103,7 @@ func (p *Presence) goAwayAfter(d time.Duration) {
 // comeBackLocked ends an absence, if there is one. REQUIRES FS.mu.
 func (p *Presence) comeBackLocked() {
 	p.fs.endInterruptedHandlesLocked()
+	p.session = p.fs.link.session
 	if p.connections++; chans.IsClosed(p.away) {
 		p.away = make(chan struct{})
 		p.absences.Add(1)

@@ -2,7 +2,7 @@
 set -eux
 order() { (exec 3<>"/dev/tcp/server/$control" && echo "$1" >&3 && read -r <&3); }
 fails() { [[ $(timeout -s KILL 60 "${@:2}" 2>&1) == *"$1"* ]]; }
-writes() { grep -w WRITE: /proc/self/mountstats; }
+writes() { awk '$1 == "WRITE:" { n += $2 } END { print n }' /proc/self/mountstats; }
 nfc=$'B\xc3\xa4r' nfd=$'Ba\xcc\x88r'
 
 cd /mnt/home/anna
@@ -13,10 +13,19 @@ ln -s "$nfc" papers/link
 echo film >film
 echo ticket >papers/ticket
 listing=$(ls -nR --full-time papers)
-mkfifo /tmp/typed
-cat /tmp/typed >draft &
-editor=$!
-exec 4>/tmp/typed
+echo old >closed
+# edit FILE DESCRIPTOR starts a program that copies the descriptor to the file. The shell would flush it at each close.
+editors=
+edit() {
+	mkfifo "/tmp/$1"
+	cat "/tmp/$1" >"$1" 4>&- 5>&- 6>&- 7>&- &
+	editors+=" $!"
+	eval "exec $2>/tmp/$1"
+}
+edit draft 4
+edit waiting 5
+edit deleted 6
+edit cached 7
 
 order leave
 # This kernel has cached nothing of the second mount, which starts without the server.
@@ -36,10 +45,32 @@ fails 'Permission denied' tee -a papers/ticket
 # The kernel keeps what a program writes to a file that was open already.
 before=$(writes)
 echo late >&4
-exec 4>&-
-while [ "$(writes)" = "$before" ]; do sleep 0.1; done
+echo mine >&5
+echo mine >&6
+exec 4>&- 5>&- 6>&-
+until (($(writes) >= before + 3)); do sleep 0.1; done
+# This page stays in the kernel until the server is back.
+echo mine >&7
+until grep -q '^pos:.5$' "/proc/${editors##* }/fdinfo/1"; do sleep 0.1; done
 
+# Another computer has edited waiting, cached and closed meanwhile, and removed deleted.
 order return
-wait $editor
+echo more >&7
+exec 7>&-
+for editor in $editors; do wait "$editor"; done
+cd /mnt/home/anna
+theirs="the desktop's version"
+test "$(cat waiting)" = "$theirs"
+test "$(cat cached)" = "$theirs"
+test "$(cat 'waiting (conflict mac '*)" = mine
+test "$(cat 'deleted (conflict mac '*)" = mine
+test "$(cat 'cached (conflict mac '*)" = $'mine\nmore'
+# New opens change the files themselves.
+for name in closed cached; do
+	echo again >>$name
+	test "$(cat "/media/home/anna/$name")" = "$theirs"$'\nagain'
+done
+test "$(ls | grep -c conflict)" = 3
+cd /media/home/anna
 test "$(cat film)" = film
 mkdir other/new

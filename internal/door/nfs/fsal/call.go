@@ -60,6 +60,8 @@ type Target struct {
 	FS    vfs.FS
 	Cred  *fsapi.Cred // the user after squashing
 	Attrs fsapi.Attr  // as read when the target was resolved
+	// Original is the inode for which the filehandle was issued, if Ino is its conflict copy. Otherwise it is 0.
+	Original fsapi.Ino
 }
 
 // Inode returns the target's volume and inode number.
@@ -115,18 +117,33 @@ func (c *Call) Find(filehandle []byte) (*Target, error) {
 
 // FindInExport resolves a decoded handle. The caller must have checked that x admits the client.
 func (c *Call) FindInExport(h Handle, x *export.Rule) (*Target, error) {
-	if users := c.layer.o.Users; users != nil && !slices.Contains(users, c.Cred.Uid) {
-		return nil, fsapi.Errorf(fsapi.Access, "this mount is not for uid %d", c.Cred.Uid)
+	if err := c.checkUser(); err != nil {
+		return nil, err
 	}
 	fs, err := x.Open(c, c.layer.o.Volumes, h.Volume, h.Root)
 	if err != nil {
 		return nil, Stale(err)
 	}
-	a, err := fs.Getattr(c, h.Ino)
+	t, ino := &Target{Handle: h, Rule: x, FS: fs}, h.Ino
+	if spool := c.layer.o.Spool; spool != nil {
+		if ino, err = spool.Follow(h.Ino, h.Generation); err != nil {
+			return nil, err
+		} else if ino != h.Ino {
+			t.Original = h.Ino
+		}
+	}
+	a, err := fs.Getattr(c, ino)
 	if err != nil {
 		return nil, Stale(err)
 	}
-	return c.TargetFor(&Target{Handle: h, Rule: x, FS: fs}, &a)
+	return c.TargetFor(t, &a)
+}
+
+func (c *Call) checkUser() error {
+	if users := c.layer.o.Users; users != nil && !slices.Contains(users, c.Cred.Uid) {
+		return fsapi.Errorf(fsapi.Access, "this mount is not for uid %d", c.Cred.Uid)
+	}
+	return nil
 }
 
 // TargetFor returns the target for the inode with attributes a, in the same mount as from. It works out the

@@ -39,7 +39,9 @@ type Options struct {
 	Writers *roam.Table
 	// Remote means that the volumes are accessed through sessions with a cluster's leader.
 	Remote bool
-	Log    *slog.Logger
+	// Spool is set if the only volume is the session of a mount. NFSv4 does not use it.
+	Spool Spool
+	Log   *slog.Logger
 }
 
 // Layer gives one NFS server access to the exported volumes. It is safe for concurrent use.
@@ -113,7 +115,12 @@ func (l *Layer) onLostWrites(err error) {
 }
 
 // EncodeHandle returns the authenticated filehandle for h.
-func (l *Layer) EncodeHandle(h Handle) []byte { return l.handles.encode(h) }
+func (l *Layer) EncodeHandle(h Handle) []byte {
+	if l.o.Spool != nil {
+		h.Generation = l.o.Spool.Generation(h.Ino)
+	}
+	return l.handles.encode(h)
+}
 
 // ErrBadHandle reports a filehandle that this server did not issue.
 var ErrBadHandle = fsapi.Errorf(fsapi.BadHandle, "not a handle of this server")
