@@ -26,7 +26,6 @@ type cache struct {
 	top      top
 	listings map[fsapi.Ino]*listing
 	nodes    map[fsapi.Ino]*node // the entries of listings
-	written  map[fsapi.Ino]*node // the nodes that are from before a write of this mount
 	contents map[string]int64    // sizes by contentName
 	bytes    int64               // their sum
 
@@ -69,7 +68,6 @@ func (c *cache) init() {
 	c.wakeup = make(chan struct{}, 1)
 	c.listings = map[fsapi.Ino]*listing{}
 	c.nodes = map[fsapi.Ino]*node{}
-	c.written = map[fsapi.Ino]*node{}
 	c.contents = map[string]int64{}
 	c.dirty = map[fsapi.Ino]bool{}
 	c.allDirty = true
@@ -171,23 +169,6 @@ func (c *cache) dropContent(ino fsapi.Ino) {
 		c.removeContentLocked(contentName(&n.Attr))
 	}
 	c.markDirtyLocked(ino)
-}
-
-// noteWritten is dropContent for a change that may have altered the size.
-func (c *cache) noteWritten(ino fsapi.Ino) {
-	defer c.dropContent(ino) // last, since it starts the refresh
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if n := c.nodes[ino]; n != nil {
-		c.written[ino] = n
-	}
-}
-
-// outdated reports whether n is from before a write of this mount. An NFS client would append at its old size.
-func (c *cache) outdated(n *node) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.written[n.Attr.Ino] == n
 }
 
 func (c *cache) removeContentLocked(name string) {

@@ -61,7 +61,7 @@ func (fs *FS) Statfs(ctx context.Context, ino fsapi.Ino) (fsapi.StatFS, error) {
 // Getattr implements vfs.FS.
 func (fs *FS) Getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error) {
 	a, err := callInode(ctx, fs, ino, func(ctx context.Context) (fsapi.Attr, error) { return fs.observedAttr(ctx, ino) })
-	if n := fs.cached(err, ino); n != nil && (!fs.cache.outdated(n) || fs.cache.hasContent(&n.Attr)) {
+	if n := fs.cached(err, ino); n != nil && !fs.kernel.hasNewer(&n.Attr) {
 		return n.Attr, nil
 	}
 	fs.cache.observe(&a)
@@ -80,7 +80,10 @@ func (fs *FS) cached(err error, ino fsapi.Ino) *node {
 func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) (fsapi.Attr, error) {
 	a, err := fs.observed(func() (fsapi.Attr, error) { return fs.session.Lookup(ctx, c, dir, name) })
 	if unreachable(err) {
-		return fs.cache.lookup(dir, name)
+		if a, err = fs.cache.lookup(dir, name); err == nil && fs.kernel.hasNewer(&a) {
+			return fsapi.Attr{}, vfs.ErrAway
+		}
+		return a, err
 	}
 	fs.locations.lookedUp(dir, name, &a)
 	fs.cache.observeLookup(dir, name, &a, err)
@@ -296,7 +299,7 @@ func (fs *FS) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.S
 		fs.observe(&a, connection, true)
 		fs.shadows.write(ino, nil, *s.Size, true)
 		fs.supersedeLoss(ino, *s.Size, fsapi.MaxFileSize)
-		fs.cache.noteWritten(ino)
+		fs.cache.dropContent(ino)
 	}
 	fs.cache.markDirty(ino)
 	return a, nil

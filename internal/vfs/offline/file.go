@@ -118,7 +118,7 @@ func (f *file) do(ctx context.Context, fn func(vfs.File) error) error {
 func (f *file) changed(err error) error {
 	if err == nil && f.location != nil {
 		f.fs.locations.changed(f.location, &f.attr)
-		f.fs.cache.noteWritten(f.attr.Ino)
+		f.fs.cache.dropContent(f.attr.Ino)
 	}
 	return err
 }

@@ -350,6 +350,18 @@ func (fs *FS) observe(a *fsapi.Attr, connection uint64, own bool) bool {
 	return true
 }
 
+// hasNewer reports whether the kernel knows a later version of a file than the offline cache's a. Given a, it would
+// append at the old size, and overwrite the end of the file.
+func (c *pageCache) hasNewer(a *fsapi.Attr) bool {
+	if !c.enabled.Load() {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	f, ok := c.files.Get(a.Ino)
+	return ok && (len(f.unconfirmed) > 0 || a.Change < f.version.Change && !f.matches(a))
+}
+
 // rebase notes that the content of a is entirely this mount's work.
 func (c *pageCache) rebase(a *fsapi.Attr) {
 	if !c.enabled.Load() || a.Type != fsapi.TypeRegular {

@@ -610,23 +610,6 @@ func TestDirectoryAcrossAnOutage(t *testing.T) {
 	l.ok(cached.Close())
 }
 
-// A Mac asks for the size before each append.
-func TestOfflineSizeIsNotFromBeforeOwnWrite(t *testing.T) {
-	l, ctx := newLaptop(t), t.Context()
-	l.save(l.settled(), "/log", "one")
-	l.mark(1<<20, "/")
-	a, err := l.Lookup(ctx, fsapi.Root, fsapi.RootIno, "log")
-	l.ok(err)
-	f, err := l.Open(ctx, fsapi.Root, a.Ino, vfs.OpenWrite)
-	l.ok(err)
-	_, err = f.WriteAt(ctx, []byte("two"), 3)
-	l.ok(errors.Join(err, f.Sync(ctx, false), f.Close()))
-	l.leave()
-	if a, err = l.Getattr(ctx, a.Ino); a.Size != 6 && !errors.Is(err, vfs.ErrAway) {
-		t.Errorf("the size is %d: %v", a.Size, err)
-	}
-}
-
 func TestNormalizationAfterAnOfflineStart(t *testing.T) {
 	const nfc, nfd = "B\u00e4r", "Ba\u0308r"
 	for form, want := range map[vfs.Normalization]string{vfs.NormalizeNFC: nfc, vfs.NormalizeNone: nfd} {

@@ -209,3 +209,33 @@ func TestUnconfirmedOverwriteOfNFSClient(t *testing.T) {
 		})
 	}
 }
+
+// A Mac asks for the size before each append, and takes it from any reply.
+func TestOfflineSizeDoesNotGoBack(t *testing.T) {
+	for who, grow := range map[string]func(*mac, filehandle){
+		"the Mac": func(m *mac, h filehandle) { m.ok(errors.Join(m.write(h, 3, "two", nil), m.Commit(m.Context()))) },
+		"another client": func(m *mac, h filehandle) {
+			m.save(m.local, "/log", "onetwo")
+			m.cut() // ends the cache lease
+			m.finishWriteBack()
+			if a, err := m.Getattr(m.Context(), h.ino); a.Size != 6 {
+				m.Fatalf("the size is %d: %v", a.Size, err)
+			}
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m, ctx := newMac(t, 10*time.Millisecond), t.Context()
+			m.save(m.settled(), "/log", "one")
+			m.mark(1<<20, "/")
+			h := m.lookUp("/log")
+			grow(m, h)
+			m.leave()
+			if a, err := m.Getattr(ctx, h.ino); a.Size != 6 && !errors.Is(err, vfs.ErrAway) {
+				t.Errorf("%s has written, and the size is %d: %v", who, a.Size, err)
+			}
+			if a, err := m.Lookup(ctx, fsapi.Root, fsapi.RootIno, "log"); a.Size != 6 && !errors.Is(err, vfs.ErrAway) {
+				t.Errorf("%s has written, and a lookup gives the size %d: %v", who, a.Size, err)
+			}
+		})
+	}
+}
