@@ -173,5 +173,18 @@ func (fs *FS) checkWhole(ctx context.Context, ino fsapi.Ino) error {
 	if err := fs.Unsaved.deliver(ctx, ino); err != nil {
 		return err
 	}
-	return fs.Losses.takeForNewName(ino)
+	err := fs.Losses.takeForNewName(ino)
+	if err != nil && fs.Unsaved.spooled() {
+		return finalError{err}
+	}
+	return err
 }
+
+// finalError is a loss that the program must hear of. Other errors of kind fsapi.Lost make an NFS door have the call
+// repeated, which would hide a loss that is reported once, and never end for a lasting one.
+type finalError struct{ error }
+
+func (e finalError) Unwrap() error { return e.error }
+
+// Final marks the error for the door.
+func (finalError) Final() {}

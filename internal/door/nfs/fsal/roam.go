@@ -98,5 +98,9 @@ func (c *Call) OutcomeUnknown(err error) bool {
 		}
 		return true
 	}
+	var final interface{ Final() } // a mount refuses a new name for a file that lacks writes (D33)
+	if errors.As(err, &final) {
+		return false
+	}
 	return c.layer.o.Remote && errors.Is(err, fsapi.Lost) // the call was in flight when the session ended
 }
