@@ -40,3 +40,38 @@ func TestReplicaHasHashOfSource(t *testing.T) {
 		}
 	}
 }
+
+// A replica on a processor without AES instructions does not take the cipher of its source, unless that is none.
+func TestReplicaHasCipherOfItsSite(t *testing.T) {
+	p := &pair{T: t, bin: harness.Program(t)}
+	p.a = p.server("a")
+	t.Setenv("GODEBUG", "cpu.aes=off")
+	p.b = p.server("b")
+	token, err := p.a.token()
+	p.ok(err)
+	file := filepath.Join(t.TempDir(), "file")
+	for cipher, want := range map[string]string{"aes-256-gcm": "xchacha20-poly1305", "none": "none"} {
+		p.run(p.a, "volume", "create", cipher, "--cipher", cipher)
+		contents := map[string]string{"/inline": "small", "/chunks": strings.Repeat("some content ", 20_000)}
+		for name, content := range contents {
+			p.ok(os.WriteFile(file, []byte(content), 0o600))
+			p.run(p.a, "put", "-V", cipher, file, name)
+		}
+		_, err := call[api.VolumeReplica](t.Context(), p.b, "POST", "/v1/admin/replicas", api.ReplicaCreate{Volume: cipher, Server: p.a.way.address(), Token: token})
+		p.ok(err)
+		for name, content := range contents {
+			var got string
+			p.until("the file arrives", func() (err error) {
+				got, err = p.b.try(t.Context(), "cat", "-V", cipher, name)
+				return err
+			})
+			if got != content {
+				t.Errorf("%s: %s differs", cipher, name)
+			}
+		}
+		v, err := call[api.Volume](t.Context(), p.b, "GET", "/v1/admin/volumes/show", api.Named{Name: cipher})
+		if p.ok(err); v.Cipher != want {
+			t.Errorf("a replica of %s has the cipher %s", cipher, v.Cipher)
+		}
+	}
+}

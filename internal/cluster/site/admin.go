@@ -144,6 +144,9 @@ func (r *Replicas) volumeFor(ctx context.Context, req *api.ReplicaCreate, d *rep
 	case err != nil && req.DemoteExisting:
 		return nil, false, err
 	case err != nil:
+		if req.Group == nil { // a volume that moves between groups keeps its cipher
+			d.Cipher = r.o.Volumes.ReplicaCipher(d.Cipher)
+		}
 		v, err = r.createVolume(ctx, req.Volume, d)
 		return v, err == nil, err
 	case !req.DemoteExisting:

@@ -18,6 +18,18 @@ func (o *Options) chooseCipher(name string) (fsapi.Cipher, error) {
 	return fsapi.ParseCipher(name)
 }
 
+// ReplicaCipher returns the cipher of a new site replica. It seals chunks with keys of its own, so only whether it is
+// encrypted follows the source.
+func (vs *Table) ReplicaCipher(source fsapi.Cipher) fsapi.Cipher {
+	if source == fsapi.CipherNone {
+		return source
+	}
+	if c, err := vs.o.chooseCipher(""); err == nil && c != fsapi.CipherNone {
+		return c
+	}
+	return fastestCipher()
+}
+
 // fastestCipher chooses a cipher by the features of this processor, less those that GODEBUG turns off. Go's AES-GCM
 // needs all the features named here, and is many times slower than ChaCha20 if one is missing.
 func fastestCipher() fsapi.Cipher {
