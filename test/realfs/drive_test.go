@@ -150,6 +150,27 @@ func TestIdleDriveLetsGo(t *testing.T) {
 	})
 }
 
+// A disk with errors may mount only read-only, and its data must then be rescued.
+func TestOpenOnReadOnlyDisk(t *testing.T) {
+	t.Parallel()
+	on, ctx := ext4.make(t), t.Context()
+	d := newDrive(t, on)
+	must(t, errors.Join(putFilm(ctx, d, blob), d.Close()))
+	run(t, "mount -o remount,ro %s", on.at)
+	if _, err := dir.Open(dir.Options{Path: on.drive, Owner: &identity.Owner{Store: identity.StoreID{2}}}); !errors.Is(err, fsapi.Busy) {
+		t.Errorf("another store opens it: %v", err)
+	}
+	d, err := dir.Open(dir.Options{Path: on.drive, Reserve: -1, Owner: &identity.Owner{Store: identity.StoreID{1}, Incarnation: identity.NewIncarnation()}})
+	must(t, err)
+	defer d.Close()
+	must(t, readFilm(ctx, d, blob))
+	if _, readOnly := d.Released(); !readOnly || putFilm(ctx, d, "seg/00/early") == nil {
+		t.Error("the drive does not count as read-only")
+	}
+	run(t, "mount -o remount,rw %s", on.at)
+	must(t, putFilm(ctx, d, "seg/00/late"))
+}
+
 // The old mount never answers again, not even to close a file.
 func TestHungMountIsReplaced(t *testing.T) {
 	far, ctx := tempDir(t), t.Context()

@@ -108,7 +108,11 @@ func Open(ctx context.Context, o Options) (*Drive, error) {
 	o.Clock = cmp.Or(o.Clock, clock.Real)
 	where := o.Store.Info().URL
 	records, _ := recordsOf(ctx, o.Store)
-	if err := o.openRequest().RestoreIdentity(records, o.Expect); err != nil {
+	has := func(prefix string) (found bool) {
+		_ = o.Store.List(ctx, prefix, "", func(object.Object) error { found = true; return io.EOF }) // ReadIdentity reports an outage
+		return found
+	}
+	if err := o.openRequest().RestoreIdentity(records, o.Expect, func() bool { return identity.HoldsData(has) }); err != nil {
 		return nil, err
 	}
 	id, err := ReadIdentity(ctx, o.Store)

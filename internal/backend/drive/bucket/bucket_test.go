@@ -289,6 +289,17 @@ func TestOpenAndInitRefuse(t *testing.T) {
 	}
 }
 
+func TestTakeOverWithoutAnyRecord(t *testing.T) {
+	b := mem.New(mem.Options{})
+	o := bucket.Options{Store: store(t, b), Expect: testID, Owner: &identity.Owner{Store: identity.StoreID{1}}, TakeOver: true}
+	if _, err := bucket.Open(t.Context(), o); !errors.Is(err, fsapi.NotExist) {
+		t.Errorf("a takeover of an empty bucket: %v", err)
+	}
+	_, err := object.PutBytes(t.Context(), o.Store, "seg/00/a", []byte("a"), object.Condition{})
+	must(t, err)
+	must(t, opened(t, o).Close())
+}
+
 // TestOwner: of two stores that open one drive the second is refused, until it
 // takes the drive over or the first has released it.
 func TestOwner(t *testing.T) {

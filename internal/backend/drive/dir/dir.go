@@ -42,11 +42,13 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"maps"
 	"path"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
@@ -190,7 +192,8 @@ var (
 
 // Open opens a drive that Init has created. It returns fsapi.NotExist if the directory holds no drive,
 // fsapi.Stale if it holds another than o.Expect, fsapi.Busy if another process has it open, fsapi.NoDevice if a
-// branch of its union mount is missing, and fsapi.Corrupt if its identity is damaged.
+// branch of its union mount is missing, and fsapi.Corrupt if its identity is damaged. On a read-only disk, the drive
+// opens released, and serves reads.
 func Open(o Options) (*Drive, error) {
 	o.setDefaults()
 	var traits *device.Traits
@@ -200,7 +203,7 @@ func Open(o Options) (*Drive, error) {
 			return nil, err
 		}
 	}
-	if err := o.openRequest().RestoreIdentity(recordsOf(o.FS, o.Path), o.Expect); err != nil {
+	if err := o.restoreOnTakeOver(); err != nil {
 		return nil, err
 	}
 	id, err := ReadIdentity(o.FS, o.Path)
@@ -244,14 +247,21 @@ func (d *Drive) open() error {
 	}
 	d.sessionMu.Lock()
 	defer d.sessionMu.Unlock()
-	return d.beginSession(func() error {
+	admit := func() error {
 		if err := d.claim(); err != nil {
 			return err
 		}
 		d.ownership = identity.NewOwnership(d.opts.Owner, d.opts.Path, d.opts.Clock.Now,
 			func(context.Context) (identity.Owner, error) { return d.readOwner() })
 		return d.loadMark()
-	})
+	}
+	err := d.beginSession(admit)
+	if errors.Is(err, syscall.EROFS) { // as if the disk had turned read-only while it was open: see resume
+		d.turnedReadOnly.Store(true)
+		d.hasProbeFile.Store(osfs.Exists(d.fs, d.private(probeFile)))
+		return admit()
+	}
+	return err
 }
 
 // enter registers a call, so that Close waits for the matching leave. It fails if ctx is done, or if the drive

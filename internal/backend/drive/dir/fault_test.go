@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/backend/drive/drivetest"
+	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
@@ -187,6 +188,26 @@ func TestIdentity(t *testing.T) {
 	must(t, dir.Init(m, "/looked-into", dir.Identity{ID: 7}))
 	must(t, m.MkdirAll("/full/photos", 0o755))
 	wantKind(t, dir.Init(m, "/full", dir.Identity{ID: 7}), fsapi.NotEmpty)
+}
+
+func TestTakeOverWithoutAnyRecord(t *testing.T) {
+	m := osfstest.NewMem(osfstest.MemOptions{})
+	o := dir.Options{FS: m, Path: "/drive", Expect: testID, Owner: &identity.Owner{Store: identity.StoreID{1}}}
+	d := made(t, o)
+	must(t, errors.Join(drivetest.Put(t.Context(), d, "seg/00/a", []byte("a"), 0, 1), d.Close(), m.RemoveAll("/drive/.strake")))
+	if _, err := dir.Open(o); !errors.Is(err, fsapi.NotExist) || !strings.Contains(err.Error(), "--take-over") {
+		t.Errorf("without a takeover: %v", err)
+	}
+	o.TakeOver = true
+	d = opened(t, o)
+	_, err := d.Stat(t.Context(), "seg/00/a")
+	must(t, errors.Join(err, d.Close()))
+
+	o.Path = "/home"
+	must(t, m.MkdirAll("/home/photos", 0o755))
+	if _, err := dir.Open(o); !errors.Is(err, fsapi.NotExist) || osfs.Exists(m, "/home/.strake") {
+		t.Errorf("a takeover of another directory: %v", err)
+	}
 }
 
 func TestOpenRemovesTempFiles(t *testing.T) {

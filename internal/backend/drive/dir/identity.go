@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io/fs"
 	"path"
+	"syscall"
 
 	"github.com/strakefs/strake/internal/backend/drive/device"
 	"github.com/strakefs/strake/internal/backend/drive/identity"
@@ -31,6 +32,9 @@ func ReadIdentity(fsys osfs.FS, root string) (Identity, error) {
 	id, err := parseIdentity(recordsOf(fsys, root).Identity.LoadFirst(), root)
 	if fsapi.IsMediaError(err) && device.Shared(root) { // not a dead disk
 		err = fsapi.Errorf(fsapi.NoDevice, "%v", err)
+	}
+	if errors.Is(err, fsapi.NotExist) && holdsData(fsys, root) {
+		err = fsapi.Errorf(fsapi.NotExist, "%w. It has segments: if the right disk is there, 'strake drive set NAME --take-over' writes its identity again", err)
 	}
 	return id, err
 }
@@ -101,7 +105,7 @@ func Release(fsys osfs.FS, root string, id fsapi.DriveID) error {
 }
 
 // claim checks that Options.Owner may use the drive. Unless the drive is read-only, it then repairs damaged
-// copies of the records and updates the owner record. The caller of a writable drive holds the lock file.
+// copies of the records and updates the owner record. The caller holds the lock file, if the disk can be written.
 func (d *Drive) claim() error {
 	o := &d.opts
 	if o.Owner == nil {
@@ -120,14 +124,25 @@ func (d *Drive) claim() error {
 	}
 	werr := records.Owner.Write(identity.AppendOwner(nil, *o.Owner))
 	alreadyOwned := err == nil && found.Store == o.Owner.Store && !o.TakeOver
-	if alreadyOwned && kindOf(werr) == fsapi.NoSpace {
-		// A full drive must still open, so that blobs can be read and deleted. Keep the stored incarnation.
+	if alreadyOwned && (kindOf(werr) == fsapi.NoSpace || errors.Is(werr, syscall.EROFS)) {
+		// A full or read-only disk must still open, so that its blobs can be read. Keep the stored incarnation.
 		mine := *o.Owner
 		mine.Incarnation = found.Incarnation
 		o.Owner = &mine
 		return nil
 	}
 	return fsapi.Wrap(kindOf(werr), werr, "claim drive in "+o.Path)
+}
+
+// restoreOnTakeOver writes the identity again, if it is lost and Options.TakeOver allows that.
+func (o *Options) restoreOnTakeOver() error {
+	return o.openRequest().RestoreIdentity(recordsOf(o.FS, o.Path), o.Expect, func() bool {
+		return holdsData(o.FS, o.Path) && osfs.MkdirSynced(o.FS, Private(o.Path), 0o700) == nil // it may have gone with a branch of a union
+	})
+}
+
+func holdsData(fsys osfs.FS, root string) bool {
+	return identity.HoldsData(func(prefix string) bool { return osfs.Exists(fsys, path.Join(root, prefix)) })
 }
 
 func (o *Options) openRequest() identity.OpenRequest {

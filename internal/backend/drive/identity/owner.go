@@ -230,7 +230,7 @@ func (o *Ownership) Verify(ctx context.Context, age time.Duration) error {
 	found, err := o.read(ctx)
 	switch {
 	case errors.Is(err, fsapi.NotExist):
-		return fsapi.Errorf(fsapi.NoDevice, "%s no longer belongs to a store", o.where)
+		return fsapi.Errorf(fsapi.NoDevice, "%s no longer belongs to a store: 'strake drive set NAME --take-over' gets it back", o.where)
 	case err != nil:
 		return err
 	case found.sameIncarnation(o.owner):

@@ -43,13 +43,19 @@ func (r Records) Check(id fsapi.DriveID, mine *Owner, repair bool) ([]ditto.Find
 	return append(identity.Check(repair), owner.Check(repair)...), nil
 }
 
+// HoldsData reports whether a location has segments or shards, given a function that says if any name begins with a prefix.
+func HoldsData(has func(prefix string) bool) bool { return has("seg/") || has("shd/") }
+
 // RestoreIdentity makes a location that has lost both copies of its identity the drive id again. Nothing on it proves which
-// drive it was, so this needs a takeover, and an owner record of the same store. Otherwise it does nothing.
-func (o OpenRequest) RestoreIdentity(r Records, id fsapi.DriveID) error {
+// drive it was, so this needs a takeover, and an owner record of the same store. If that is lost too, holdsData must show that the
+// location is no empty mount point; it is called only then. Otherwise RestoreIdentity does nothing.
+func (o OpenRequest) RestoreIdentity(r Records, id fsapi.DriveID, holdsData func() bool) error {
 	if !o.TakeOver || o.ReadOnly || o.Owner == nil || id == 0 || !fsapi.IsDamage(r.Identity.LoadFirst().Err) {
 		return nil
 	}
-	if found, _ := ParseOwner(r.Owner.LoadFirst().Data); found.Store != o.Owner.Store { // zero after an error
+	owner := r.Owner.LoadFirst()
+	found, _ := ParseOwner(owner.Data) // zero after an error
+	if ours := found.Store == o.Owner.Store || fsapi.IsDamage(owner.Err) && holdsData(); !ours {
 		return nil
 	}
 	err := r.Identity.Write(Append(nil, Identity{ID: id, Created: o.Owner.Since, Role: o.Role}))
