@@ -127,10 +127,12 @@ func (f File) Write(data []byte) error {
 }
 
 // WriteSecond completes a change for a caller that has replaced the first copy itself. If the second cannot be written, as on
-// a full disk, it is removed until the next repair: it may hold a revoked secret.
+// a full disk, it is removed until the next repair: it may hold a revoked secret. An outage of a drive is returned instead,
+// for the caller to try again: the write may have succeeded, and a late deletion could undo the repair.
 func (f File) WriteSecond(data []byte) error {
 	err := f.Store.Write(f.Name+Suffix, data)
-	if err != nil && f.remove(f.Name+Suffix) != nil {
+	outage := fsapi.KindOf(err) != fsapi.Other && fsapi.FailureOf(err) == fsapi.FailureUnavailable // any unknown errno is unavailable
+	if outage || err != nil && f.remove(f.Name+Suffix) != nil {
 		return err
 	}
 	return nil

@@ -97,6 +97,13 @@ func TestUnwritableCopyIsRemoved(t *testing.T) {
 	}
 }
 
+func TestOutageRemovesNoCopy(t *testing.T) {
+	s := store{"f.copy": {data: "0", writeErr: fsapi.TimedOut}}
+	if err := ditto.JSON(s, "f").Write([]byte("1")); !errors.Is(err, fsapi.TimedOut) || len(s) != 2 {
+		t.Errorf("%v, and left %v", err, s)
+	}
+}
+
 func FuzzSeal(f *testing.F) {
 	f.Add(ditto.Seal([]byte(`{"a":1}`), 3), uint32(4))
 	f.Fuzz(func(t *testing.T, data []byte, serial uint32) {

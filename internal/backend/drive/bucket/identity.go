@@ -23,6 +23,8 @@ type recordStore struct {
 	store object.Store
 	has   object.Capabilities
 	read  map[string]object.Condition // for each key read, the condition that it is unchanged
+	// outage is that of a write, if any. A repair reports its error only as text.
+	outage error
 }
 
 func recordsOf(ctx context.Context, s object.Store) (identity.Records, *recordStore) {
@@ -49,6 +51,9 @@ func (r *recordStore) Write(key string, data []byte) error {
 		cond = object.Condition{}
 	}
 	_, err := object.PutIf(r.ctx, r.store, key, data, cond)
+	if fsapi.FailureOf(err) == fsapi.FailureUnavailable {
+		r.outage = err
+	}
 	return err
 }
 
@@ -183,6 +188,9 @@ func admit(ctx context.Context, o Options) (claim func(*Drive) error, err error)
 	return func(d *Drive) error {
 		store.has = d.has
 		d.damage.Note(append(records.Identity.Load().Check(true), owner.Check(!mustClaim)...))
+		if err := store.outage; err != nil { // or a copy would be missing until the next scrub
+			return fsapi.Wrap(fsapi.KindOf(err), err, "repair the records of the drive in "+req.Where)
+		}
 		if !mustClaim {
 			return nil
 		}
