@@ -2,6 +2,7 @@ package s3
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"time"
 
@@ -30,7 +31,11 @@ func newRenewingCredentials(source aws.CredentialsProvider, reload func(context.
 		if cache, ok := source.(*aws.CredentialsCache); ok {
 			cache.Invalidate()
 		}
-		switch found, err := source.Retrieve(ctx); {
+		found, err := source.Retrieve(ctx)
+		if err == nil && !found.HasKeys() { // the SDK accepts any JSON from a container's endpoint
+			err = errors.New("the answer of their source has no keys")
+		}
+		switch {
 		case err == nil:
 			last, fromFile = found, fromFile || strings.HasPrefix(found.Source, "SharedConfigCredentials")
 		case last.Source == "EC2RoleProvider": // Amazon goes on accepting these while its metadata service is down

@@ -3,6 +3,7 @@ package s3_test
 import (
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -27,15 +28,29 @@ func calls(t *testing.T, s object.Store) map[string]func() error {
 	}
 }
 
-// The service calls a token expired that has an hour left by this machine's clock.
-func TestExpiredToken(t *testing.T) {
-	srv, keys := servers.S3(t), filepath.Join(t.TempDir(), "keys")
-	srv.Bucket(t, "bucket")
-	for _, name := range []string{"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_PROFILE"} {
+// withoutCredentials hides those of the machine.
+func withoutCredentials(t *testing.T) {
+	for _, name := range []string{"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_PROFILE", "AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"} {
 		t.Setenv(name, "")
 	}
 	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
 	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", os.DevNull)
+	t.Setenv("AWS_CONFIG_FILE", os.DevNull)
+}
+
+// acceptsToken is a service for which all session tokens but one have expired.
+func acceptsToken(valid *atomic.Int64) servers.Rule {
+	return servers.When(func(r *http.Request) bool {
+		defer r.Header.Del("X-Amz-Security-Token")
+		return r.Header.Get("X-Amz-Security-Token") != fmt.Sprint(valid.Load())
+	}, servers.Answer(400, "ExpiredToken", "The provided token has expired."))
+}
+
+// The service calls a token expired that has an hour left by this machine's clock.
+func TestExpiredToken(t *testing.T) {
+	srv, keys := servers.S3(t), filepath.Join(t.TempDir(), "keys")
+	srv.Bucket(t, "bucket")
+	withoutCredentials(t)
 	t.Setenv("AWS_CONFIG_FILE", keys+".config")
 	os.WriteFile(keys+".config", []byte("[default]\ncredential_process = cat "+keys+"\n"), 0o600)
 	var valid atomic.Int64
@@ -46,10 +61,7 @@ func TestExpiredToken(t *testing.T) {
 	rotate()
 	o := options(srv, "bucket")
 	o.AccessKey, o.Retry = "", backoff.Policy{Attempts: 1}
-	o.Endpoint = srv.Like(t, servers.When(func(r *http.Request) bool {
-		defer r.Header.Del("X-Amz-Security-Token")
-		return r.Header.Get("X-Amz-Security-Token") != fmt.Sprint(valid.Load())
-	}, servers.Answer(400, "ExpiredToken", "The provided token has expired.")))
+	o.Endpoint = srv.Like(t, acceptsToken(&valid))
 	s := opened(t, o)
 	defer s.Close()
 	put(t, s, "x")
@@ -68,6 +80,38 @@ func TestExpiredToken(t *testing.T) {
 		rotate()
 		put(t, s, "x")
 	}
+}
+
+// The SDK takes any JSON from a container's endpoint for credentials, and those without an expiry for permanent ones.
+func TestAnswerWithoutCredentials(t *testing.T) {
+	srv := servers.S3(t)
+	srv.Bucket(t, "bucket")
+	var token atomic.Int64 // 0: a proxy answers
+	endpoint := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if token.Load() == 0 {
+			fmt.Fprint(w, "{}")
+			return
+		}
+		fmt.Fprintf(w, `{"AccessKeyId":"a","SecretAccessKey":"b","Token":"%d","Expiration":%q}`, token.Load(), time.Now().Add(time.Hour).Format(time.RFC3339))
+	}))
+	defer endpoint.Close()
+	withoutCredentials(t)
+	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", endpoint.URL)
+	o := options(srv, "bucket")
+	o.AccessKey, o.Retry = "", backoff.Policy{Attempts: 1}
+	o.Endpoint = srv.Like(t,
+		servers.When(func(r *http.Request) bool { return !strings.Contains(r.Header.Get("Authorization"), "Credential=a/") },
+			servers.Answer(400, "AuthorizationHeaderMalformed", "a non-empty Access Key (AKID) must be provided in the credential")),
+		acceptsToken(&token))
+	token.Store(1)
+	s := opened(t, o)
+	defer s.Close()
+	token.Store(0)
+	if err := write(t.Context(), s, "x", nil); fsapi.FailureOf(err) != fsapi.FailureUnavailable || !strings.Contains(err.Error(), "cannot renew") {
+		t.Errorf("without new credentials: %v", err)
+	}
+	token.Store(2)
+	put(t, s, "x")
 }
 
 // Only the difference between the clocks counts, so the steps stand for corrections on either side.
