@@ -22,6 +22,7 @@ func TestOnlyAzureSaysThatABlobIsAbsent(t *testing.T) {
 		{http.Header{"X-Ms-Error-Code": {"BlobNotFound"}}, fsapi.FailureAbsent},
 		{http.Header{"X-Ms-Request-Id": {"1"}}, fsapi.FailureAbsent},
 		{http.Header{"X-Ms-Error-Code": {"ContainerNotFound"}}, fsapi.FailureUnavailable},
+		{http.Header{"X-Ms-Request-Id": {"1"}, "Content-Type": {"text/html"}}, fsapi.FailureUnavailable},
 		{http.Header{"Server": {"nginx"}}, fsapi.FailureUnavailable},
 		{nil, fsapi.FailureUnavailable},
 	} {

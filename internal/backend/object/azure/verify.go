@@ -14,7 +14,7 @@ func verify(r *provider.Response) bool {
 	case r.StatusCode/100 == 3: // the SDK would take 304 for a download
 		return false
 	case r.StatusCode >= http.StatusBadRequest:
-		return identified || r.Has("X-Ms-Error-Code")
+		return r.Has("X-Ms-Error-Code") || identified && !provider.IsHTML(r.Header) // Microsoft's login pages have a request ID too
 	case !identified || provider.IsHTML(r.Header): // a login page may be served from a container too
 		return false
 	case r.Request.Method == http.MethodDelete, operation == "list", operation == "batch", operation == "block":
