@@ -36,6 +36,8 @@ func (b *batches) start(keys []string) {
 		if errors.Is(err, ErrOneByOne) {
 			b.s.oneByOne.Store(true)
 			err = b.deleteEach(fullKeys)
+		} else if len(keys) > 1 && Inconclusive(err) { // only single deletions can be confirmed
+			err = b.deleteEach(fullKeys)
 		}
 		if err != nil {
 			b.fail(err)
@@ -47,7 +49,11 @@ func (b *batches) start(keys []string) {
 func (b *batches) delete(keys []string) error {
 	err := b.s.request(b.ctx, &b.s.counts.deletes, func(ctx context.Context) error {
 		err := b.s.api.Delete(ctx, keys)
-		if len(keys) == 1 && Inconclusive(err) && b.s.isAbsent(ctx, keys[0]) { // a bare 204 is all that some services send
+		switch {
+		case !Inconclusive(err):
+		case len(keys) > 1:
+			return Final(err)
+		case b.s.isAbsent(ctx, keys[0]): // a bare 204 is all that some services send
 			return nil
 		}
 		return err

@@ -50,6 +50,20 @@ func TestSparseProofs(t *testing.T) {
 	}
 }
 
+// A quiet batch of deletions may have no body, and a proxy may refuse its method. Neither must keep objects for ever.
+func TestBatchWithoutProof(t *testing.T) {
+	srv := servers.S3(t)
+	for name, rule := range map[string]servers.Rule{"bare": servers.DamagedAnswers()["status alone"], "refused": servers.WrongAnswers()["page 405"]} {
+		s := like(t, srv, name, servers.When(servers.DeletesMany, rule))
+		put(t, s, "x")
+		put(t, s, "y")
+		err := s.Delete(t.Context(), "x", "y")
+		if left, _ := keysOf(t, s, ""); err != nil || left != nil || s.Requests().Retries != 0 {
+			t.Errorf("%s: %v after %d retries; %q are left", name, err, s.Requests().Retries, left)
+		}
+	}
+}
+
 // A setup gets the service's objection without a retry. A running store waits, unless the objection is to a name in its URL.
 func TestRejections(t *testing.T) {
 	srv := servers.S3(t)
