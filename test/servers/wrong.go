@@ -1,12 +1,15 @@
 package servers
 
 import (
+	"bytes"
+	"compress/gzip"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 )
 
@@ -61,6 +64,49 @@ func DamagedAnswers() map[string]Rule {
 			got.Body.Reset()
 		}),
 	}
+}
+
+// Cache is a proxy that repeats its first answer to each read, as if that were a minute old. Unless it obeys, it ignores the
+// request's Cache-Control, as most content delivery networks do.
+func Cache(obeys bool) Rule {
+	var answers sync.Map
+	return func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if r.Method != http.MethodGet && r.Method != http.MethodHead || obeys && r.Header.Get("Cache-Control") == "no-cache" {
+			next.ServeHTTP(w, r)
+			return
+		}
+		key := r.Method + r.RequestURI + r.Header.Get("Range") + r.Header.Get("X-Ms-Range")
+		stored, hit := answers.LoadOrStore(key, recorded(r, next))
+		got, age := stored.(*httptest.ResponseRecorder), "0"
+		if hit {
+			age = "60"
+		}
+		copyHeader(w, got)
+		w.Header().Set("Age", age)
+		w.WriteHeader(got.Code)
+		_, _ = w.Write(got.Body.Bytes())
+	}
+}
+
+// Compresses is a sound proxy that compresses all that a client accepts so, and marks every ETag as weak.
+func Compresses(w http.ResponseWriter, r *http.Request, next http.Handler) {
+	accepted := strings.Contains(r.Header.Get("Accept-Encoding"), "gzip")
+	r.Header.Set("Accept-Encoding", "identity")
+	rewritten(func(got *httptest.ResponseRecorder) {
+		h := got.Header()
+		if etag := h.Get("ETag"); etag != "" && (r.Method == http.MethodGet || r.Method == http.MethodHead) {
+			h.Set("ETag", "W/"+etag)
+		}
+		if accepted && got.Body.Len() > 0 {
+			plain := got.Body
+			got.Body = new(bytes.Buffer)
+			z := gzip.NewWriter(got.Body)
+			_, _ = plain.WriteTo(z) // to memory
+			_ = z.Close()
+			h.Set("Content-Encoding", "gzip")
+			h.Del("Content-Length")
+		}
+	})(w, r, next)
 }
 
 // page answers with a fixed body. header has names and values in turn.

@@ -44,8 +44,10 @@ func newObject(key string, size *int64, modified *time.Time, etag *azcore.ETag) 
 	return object.Object{Key: key, Size: value(size), Modified: value(modified), Version: object.Version(unquoted(value(etag)))}
 }
 
-// unquoted strips the quotes from an ETag, to match the form in listings.
-func unquoted(etag azcore.ETag) string { return strings.Trim(string(etag), `"`) }
+// unquoted strips the quotes from an ETag, and the weakness indicator that proxies add, to match the form in listings.
+func unquoted(etag azcore.ETag) string {
+	return strings.Trim(strings.TrimPrefix(string(etag), "W/"), `"`)
+}
 
 // value returns *p, or the zero value if p is nil.
 func value[T any](p *T) (v T) {

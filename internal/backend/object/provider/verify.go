@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -42,8 +44,8 @@ func IsHTML(h http.Header) bool {
 
 // NewClient returns the HTTP client of an API. It paces request bodies, and follows no redirect. It returns a response only
 // if verify finds proof in it that the service has answered this kind of request, and otherwise an *UnverifiedError (D35).
-// That guards against misconfigured proxies and captive portals; against forgery there is only TLS. verify is called
-// concurrently.
+// So it does for a response from a cache, whose proofs are out of date. That guards against misconfigured proxies and captive
+// portals; against forgery there is only TLS. verify is called concurrently.
 func NewClient(t *http.Transport, verify func(*Response) bool) *http.Client {
 	return &http.Client{
 		Transport:     verifyingTransport{t, verify},
@@ -60,9 +62,19 @@ type verifyingTransport struct {
 func (t verifyingTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	paced := *req
 	PaceRequest(&paced)
+	reads := req.Method == http.MethodGet || req.Method == http.MethodHead
+	if reads { // a write would store the header with the object
+		paced.Header = req.Header.Clone()
+		paced.Header.Set("Cache-Control", "no-cache")
+	}
+	sent := time.Now()
 	resp, err := t.Transport.RoundTrip(&paced)
 	if err != nil {
 		return nil, err
+	}
+	if reads && predates(resp.Header, sent) {
+		resp.Body.Close()
+		return nil, &UnverifiedError{resp.StatusCode, resp.Header, "it comes from a cache: turn the proxy's caching off for this bucket"}
 	}
 	r := &Response{Response: resp}
 	switch verified := t.verify(r); {
@@ -73,6 +85,13 @@ func (t verifyingTransport) RoundTrip(req *http.Request) (*http.Response, error)
 		return nil, Unverified(resp)
 	}
 	return resp, nil
+}
+
+// predates reports whether a cache had a response before its request was sent. Some proxies also give an Age to a response
+// that they only pass on: the time that it took, in whole seconds (RFC 9111, section 4.2.3).
+func predates(h http.Header, sent time.Time) bool {
+	age, err := strconv.ParseFloat(h.Get("Age"), 64)
+	return err == nil && age > time.Since(sent).Seconds()+1
 }
 
 // UnverifiedError is a response without proof that it comes from the service. Whatever its status, it is an outage, and the

@@ -204,6 +204,8 @@ func TestWrongAnswers(t *testing.T) {
 			}
 			t.Parallel()
 			service := start(t)
+			t.Run("sound proxy", func(t *testing.T) { testSoundProxy(t, service) })
+			t.Run("cache", func(t *testing.T) { testCache(t, service) })
 			testWrongAnswers(t, service, lasting, 2)
 			for n := 1; n <= harness.Size(0, 3); n++ {
 				testWrongAnswers(t, service, n, 2*n+1)
@@ -214,9 +216,8 @@ func TestWrongAnswers(t *testing.T) {
 
 const lasting = math.MaxInt
 
-// testWrongAnswers gives n wrong answers in a row to a store that makes so many attempts.
-func testWrongAnswers(t *testing.T, service servers.Service, n, attempts int) {
-	bucket, proxy := fmt.Sprint("bucket-", n), &faultyProxy{kindOf: service.KindOf}
+// behind returns the operations on a new bucket behind a proxy with these rules. Its stores make so many attempts.
+func behind(t *testing.T, service servers.Service, bucket string, attempts int, rules ...servers.Rule) *operations {
 	service.Create(t, bucket)
 	open := func(rules ...servers.Rule) object.Store {
 		at := service.Like(t, bucket, rules...)
@@ -228,8 +229,52 @@ func testWrongAnswers(t *testing.T, service servers.Service, n, attempts int) {
 		t.Cleanup(func() { s.Close() })
 		return s
 	}
-	o := &operations{t: t, proxied: open(proxy.rule, keepsVersions), direct: open()}
+	o := &operations{t: t, proxied: open(append(rules, keepsVersions)...), direct: open()}
 	o.stored = o.newObject("stored/x")
+	return o
+}
+
+// testSoundProxy checks that the proofs survive what a proxy may rightly do.
+func testSoundProxy(t *testing.T, service servers.Service) {
+	for operation, run := range behind(t, service, "sound", 1, servers.Cache(true), servers.Compresses).all() {
+		if err := errors.Join(run(), run()); err != nil {
+			t.Errorf("%s: %v", operation, err)
+		}
+	}
+}
+
+// testCache repeats the service's own answers, with all their proofs, after they have ceased to be true.
+func testCache(t *testing.T, service servers.Service) {
+	o := behind(t, service, "cached", 1, servers.Cache(false))
+	ctx, s := t.Context(), o.proxied
+	for operation, read := range map[string]func(key string) error{
+		"get":  func(key string) error { _, _, err := s.Get(ctx, key, 0, make([]byte, 1)); return err },
+		"stat": func(key string) error { _, err := s.Stat(ctx, key); return err },
+		"list": func(key string) error { return s.List(ctx, key, "", func(object.Object) error { return nil }) },
+	} {
+		created, deleted := operation+"-created", o.newObject(operation+"-deleted").Key
+		for _, key := range []string{created, deleted} {
+			if err := read(key); err != nil && !errors.Is(err, fsapi.NotExist) {
+				t.Errorf("the first %s of %s: %v", operation, key, err)
+			}
+		}
+		o.newObject(created)
+		if err := o.direct.Delete(ctx, deleted); err != nil {
+			t.Fatal(err)
+		}
+		for _, key := range []string{created, deleted} {
+			read(key) // a request of another kind may still find out the truth, once
+			if err := read(key); !isOutage(err) || !strings.Contains(err.Error(), "cache") {
+				t.Errorf("%s of %s: %v", operation, key, err)
+			}
+		}
+	}
+}
+
+// testWrongAnswers gives n wrong answers in a row to a store that makes so many attempts.
+func testWrongAnswers(t *testing.T, service servers.Service, n, attempts int) {
+	proxy := &faultyProxy{kindOf: service.KindOf}
+	o := behind(t, service, fmt.Sprint("bucket-", n), attempts, proxy.rule)
 	answers, damaged := servers.WrongAnswers(), servers.DamagedAnswers()
 	maps.Copy(answers, damaged)
 	covered := map[string][]string{}
