@@ -160,12 +160,21 @@ func (e *endpoint) sendBy(ctx context.Context, c call, by route) (*http.Response
 		cancel()
 		return nil, err
 	}
+	if c.method == http.MethodGet || c.method == http.MethodHead { // not signed, since a proxy may remove it
+		req.Header.Set("Cache-Control", "no-cache")
+	}
+	sent := time.Now()
 	resp, err := e.http.RoundTrip(req)
 	if err != nil {
 		cancel()
 		return nil, e.connectionError(err)
 	}
 	resp.Body = &watchedBody{ReadCloser: resp.Body, from: e, cancel: cancel}
+	mustBeFresh := c.readsDocument() || resp.StatusCode == http.StatusNotFound && !c.isDiscovery() // an object's ETag is checked
+	if mustBeFresh && predates(resp.Header, sent) {
+		resp.Body.Close()
+		return nil, e.connectionError(errors.New("the answer comes from a cache: turn the proxy's caching off, or give the server's own address"))
+	}
 	if hasRequestID(resp.Header) {
 		e.identified.Store(true)
 	}

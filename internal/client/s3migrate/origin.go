@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"net/http"
 	"regexp"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/strakefs/strake/internal/transport/wire/s3import"
 )
@@ -24,6 +26,13 @@ var (
 
 func hasRequestID(h http.Header) bool {
 	return h.Get("X-Amz-Request-Id") != "" || h.Get("X-Guploader-Uploadid") != ""
+}
+
+// predates reports whether a cache had a response before its request was sent. Some proxies also give an Age to a response
+// that they only pass on: the time that it took, in whole seconds (RFC 9111, section 4.2.3).
+func predates(h http.Header, sent time.Time) bool {
+	age, err := strconv.ParseFloat(h.Get("Age"), 64)
+	return err == nil && age > time.Since(sent).Seconds()+1
 }
 
 // unverified returns the transient error for a response without proof.
