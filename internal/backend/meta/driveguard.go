@@ -26,6 +26,30 @@ func Adopting(ctx context.Context) context.Context {
 
 func isAdopting(ctx context.Context) bool { return ctx.Value(adoptingKey{}) != nil }
 
+type droppingKey struct{}
+
+// Dropping returns a context in which ChangeSegment reads the records of a segment's drives before it calls its function.
+// It is for changes that give up parts on the strength of others: if one of those drives starts to leave before the commit,
+// the function runs again.
+func Dropping(ctx context.Context) context.Context {
+	return context.WithValue(ctx, droppingKey{}, true)
+}
+
+// trackDrives reads the records of a segment's drives if ctx is from Dropping. r must be tracked.
+func trackDrives(ctx context.Context, r kv.Reader, seg *fsapi.Segment) error {
+	if ctx.Value(droppingKey{}) == nil {
+		return nil
+	}
+	for i := range seg.Copies {
+		for _, id := range seg.Copies[i].Drives {
+			if _, _, err := r.Get(driveKey(id)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 // driveGuard decides which drives may get new parts.
 type driveGuard struct {
 	leaving func(DriveRecord) bool // Options.DriveLeaving

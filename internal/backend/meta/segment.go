@@ -158,6 +158,9 @@ func (s *Store) changeSegment(ctx context.Context, id fsapi.SegmentID, fn func(w
 		if err != nil {
 			return nil, err
 		}
+		if err := trackDrives(ctx, w, &seg); err != nil {
+			return nil, err
+		}
 		changed, err := fn(w, &seg)
 		if err != nil || !changed {
 			return nil, err

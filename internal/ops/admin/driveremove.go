@@ -203,9 +203,11 @@ func (h *Drives) Leave(ctx context.Context, name string, st drive.State) (api.Dr
 	if id == 0 {
 		return api.Drive{}, fsapi.Errorf(fsapi.NotExist, "there is no drive named %q", name)
 	}
-	if err := h.upkeep.Grace.YieldTo(ctx, id); err != nil {
-		h.log.Warn("surplus copies are given up later", "drive", name, "err", err)
+	release, err := h.manager.PrepareToLeave(ctx, id)
+	if err != nil {
+		return api.Drive{}, err
 	}
+	defer release()
 	if err := h.manager.SetState(ctx, id, st); err != nil {
 		return api.Drive{}, err
 	}

@@ -21,7 +21,8 @@ func (m *Manager) Changed() {
 }
 
 // Bar keeps new replicas and shards off drives until release is called, once. After it returns, a scan of the segments
-// sees all that the drives will hold. The bar is only in memory, so a crash leaves nothing to undo.
+// sees all that the drives will hold, and no other part is dropped on the strength of theirs. The bar is only in memory,
+// so a crash leaves nothing to undo.
 func (m *Manager) Bar(ctx context.Context, ids ...fsapi.DriveID) (release func(), err error) {
 	m.changing.Lock()
 	defer m.changing.Unlock()
@@ -44,6 +45,18 @@ func (m *Manager) Bar(ctx context.Context, ids ...fsapi.DriveID) (release func()
 	if err := m.o.Meta.PutDrives(ctx, recs...); err != nil {
 		release()
 		return nil, err
+	}
+	return release, nil
+}
+
+// PrepareToLeave bars a drive, and gives up the surplus copies that would have no place without it. The bar makes its parts
+// the ones that go. Call release once the drive is draining or retired.
+func (m *Manager) PrepareToLeave(ctx context.Context, id fsapi.DriveID) (release func(), err error) {
+	if release, err = m.Bar(ctx, id); err != nil {
+		return nil, err
+	}
+	if err := m.upkeep.Grace.YieldTo(ctx, id); err != nil {
+		m.n.Log.Warn("surplus copies are given up later", "drive", m.Table.Label(id), "err", err)
 	}
 	return release, nil
 }

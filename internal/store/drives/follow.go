@@ -471,7 +471,11 @@ func (p *followPass) forget(ctx context.Context, id fsapi.DriveID) error {
 // setState changes the state of a part. One with the only copy of data is drained, and never retired.
 func (p *followPass) setState(ctx context.Context, part meta.DriveRecord, want drive.State) error {
 	if want.Leaving() {
-		_ = p.m.upkeep.Grace.YieldTo(ctx, part.ID) // if this fails, surplus copies are released later
+		release, err := p.m.PrepareToLeave(ctx, part.ID)
+		if err != nil {
+			return err
+		}
+		defer release()
 	}
 	if want != drive.Retired {
 		return p.m.SetState(ctx, part.ID, want)

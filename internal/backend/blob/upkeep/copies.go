@@ -90,7 +90,7 @@ const maxPlacements = 4
 func placeAgain(write func() error) error {
 	for try := 1; ; try++ {
 		err := write()
-		if try == maxPlacements || !errors.Is(err, meta.ErrDriveLeft) && !isMoved(err) {
+		if try == maxPlacements || !errors.Is(err, meta.ErrDriveLeft) && !isMoved(err) && !errors.As(err, new(staleError)) {
 			return err
 		}
 	}
@@ -223,11 +223,17 @@ func (m *copyManager) dropSurplus(ctx context.Context, id fsapi.SegmentID) error
 	if err != nil {
 		return err
 	}
+	verified := seg.FindCopy(proof).Drives
 	return m.dropParts(ctx, id, func(seg *fsapi.Segment) ([]fsapi.Placement, error) {
-		if len(seg.PendingCopies()) > 0 || !m.stillHolds(seg, proof, -1) {
+		// The order of the replicas decides which ones remain. If it has changed, or must because a drive is leaving, those
+		// are not the ones that were read back.
+		stale := m.sortHealthyFirst(seg) || len(seg.PendingCopies()) > 0 || !m.stillHolds(seg, proof, -1) ||
+			!slices.Equal(seg.FindCopy(proof).Drives, verified)
+		removed := splitSurplus(seg)
+		if stale || !m.stillHolds(seg, proof, -1) { // now without the surplus replicas
 			return nil, fsapi.Errorf(fsapi.Busy, "segment %v has changed meanwhile", id)
 		}
-		return splitSurplus(seg), nil
+		return removed, nil
 	})
 }
 
@@ -235,8 +241,9 @@ func (m *copyManager) dropSurplus(ctx context.Context, id fsapi.SegmentID) error
 // reports whether the order changed.
 func (m *copyManager) sortHealthyFirst(seg *fsapi.Segment) (changed bool) {
 	rank := func(id fsapi.DriveID) int {
+		barred := m.o.Drives.Withheld(id) // first: the bar is lifted after the new state is set
 		switch st := m.o.Drives.State(id); {
-		case !st.Readable():
+		case barred || !st.Readable():
 			return 4
 		case slices.Contains(m.o.Damage.Confirmed(seg.ID), id):
 			return 3
@@ -261,14 +268,14 @@ func (m *copyManager) sortHealthyFirst(seg *fsapi.Segment) (changed bool) {
 }
 
 // dropParts lets fn remove parts from a segment's record, syncs, and then deletes them. It returns fsapi.Busy if the
-// segment is locked.
+// segment is locked. If one of the segment's drives is barred or changes its state before the commit, fn runs again.
 func (m *copyManager) dropParts(ctx context.Context, id fsapi.SegmentID, fn func(seg *fsapi.Segment) ([]fsapi.Placement, error)) error {
 	unlock, ok := m.locks.tryLockForDelete(id)
 	if !ok {
 		return fsapi.Errorf(fsapi.Busy, "parts of segment %v are being written", id)
 	}
 	defer unlock()
-	removed, err := m.unrecordParts(ctx, id, fn)
+	removed, err := m.unrecordParts(meta.Dropping(ctx), id, fn)
 	if err == nil {
 		m.deleteSurplus(ctx, id, removed...)
 	}
@@ -341,9 +348,10 @@ func (m *copyManager) usablePinned(seg *fsapi.Segment, w fsapi.CopySpec, rank in
 }
 
 // isAvailable reports whether healthy drives hold enough parts of c to read it. A verified copy is useless while its
-// bucket is unreachable.
+// bucket is unreachable. A barred drive does not count: its removal has checked that no data depends on it.
 func (m *copyManager) isAvailable(c *fsapi.Placement) bool {
-	return tolerance.Spare(c, blob.Unreliable(m.o.Drives)) >= 0
+	unreliable := blob.Unreliable(m.o.Drives)
+	return tolerance.Spare(c, func(id fsapi.DriveID) bool { return m.o.Drives.Withheld(id) || unreliable(id) }) >= 0
 }
 
 // verifyPinned reads back a pinned copy on a tier colder than rank.
@@ -485,7 +493,9 @@ func (m *copyManager) Evict(ctx context.Context, id fsapi.SegmentID, tier string
 func (m *copyManager) MoveOff(ctx context.Context, id fsapi.SegmentID, from, to fsapi.DriveID) error {
 	move := func() error {
 		seg, err := m.o.Meta.Segment(ctx, id)
-		if err == nil && len(seg.SurplusCopies()) > 0 && m.CompleteCopies(ctx, id) == nil { // the part may be surplus
+		contended := false
+		if err == nil && len(seg.SurplusCopies()) > 0 { // the part may be surplus
+			contended = errors.Is(m.CompleteCopies(ctx, id), fsapi.Busy)
 			seg, err = m.o.Meta.Segment(ctx, id)
 		}
 		if err != nil || !seg.Condemned.IsZero() {
@@ -501,6 +511,9 @@ func (m *copyManager) MoveOff(ctx context.Context, id fsapi.SegmentID, from, to 
 					break
 				}
 				if err := m.movePart(ctx, &seg, c, n, to); err != nil {
+					if to == 0 && (contended || m.hasChanged(ctx, &seg)) { // the part may need no new drive any more
+						return staleError{err}
+					}
 					return err
 				}
 			}
@@ -512,6 +525,19 @@ func (m *copyManager) MoveOff(ctx context.Context, id fsapi.SegmentID, from, to 
 	}
 	return placeAgain(move)
 }
+
+// hasChanged reports whether a segment's wanted copies or drives differ from those in was.
+func (m *copyManager) hasChanged(ctx context.Context, was *fsapi.Segment) bool {
+	now, err := m.o.Meta.Segment(ctx, was.ID)
+	sameDrives := func(a, b fsapi.Placement) bool { return slices.Equal(a.Drives, b.Drives) }
+	return err == nil && (!slices.Equal(now.Want, was.Want) || !slices.EqualFunc(now.Copies, was.Copies, sameDrives))
+}
+
+// staleError marks the failure of a step that raced with another one on the same segment, so that placeAgain repeats it.
+type staleError struct{ error }
+
+// Unwrap returns the failure.
+func (e staleError) Unwrap() error { return e.error }
 
 func isEvictable(seg *fsapi.Segment, c *fsapi.Placement) bool {
 	return slices.ContainsFunc(seg.Want, func(w fsapi.CopySpec) bool { return c.MatchesLayout(w) && w.Evictable })

@@ -97,7 +97,8 @@ func (k *GraceKeeper) EndAll(ctx context.Context) error {
 const yieldTimeout = 10 * time.Second
 
 // YieldTo gives up the surplus copies that would have no place without a drive that is about to leave. It waits a little
-// for that to reach the segments: until then, the job that empties the drive fails on them, and is repeated.
+// for that to reach the segments: until then, the job that empties the drive fails on them, and is repeated. The drive
+// must be barred until its new state is set, or its parts may be the ones that are kept.
 func (k *GraceKeeper) YieldTo(ctx context.Context, leaving fsapi.DriveID) error {
 	started, err := k.releaseDue(ctx, leaving)
 	if err != nil || len(started) == 0 {

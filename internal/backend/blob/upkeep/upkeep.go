@@ -132,6 +132,8 @@ type Drives interface {
 	NearlyFull(ctx context.Context, c fsapi.CopySpec, size int64) bool
 	// IsLocal is blob.DriveSet.IsLocal.
 	IsLocal(want []fsapi.CopySpec) bool
+	// Withheld reports whether a drive is barred while its removal is decided or its record changes.
+	Withheld(id fsapi.DriveID) bool
 }
 
 var _ Drives = (*blob.DriveSet)(nil)
