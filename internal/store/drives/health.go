@@ -156,7 +156,7 @@ func probeAwaited(ctx context.Context, m *Manager) {
 // unhealthy drive, and waits for those that are being opened. It fails only if ctx ends.
 func AwaitHealth(ctx context.Context, m *Manager, retry bool) error {
 	for _, rec := range m.Table.records() {
-		if retry && m.Table.State(rec) != m.Table.Wanted(rec) {
+		if w := m.Table.Get(rec.ID).Watch; retry && (m.Table.State(rec) != m.Table.Wanted(rec) || w != nil && !Healthy(w)) {
 			m.Retry(ctx, rec.ID)
 		}
 		for retry && isOpening(m.Table, rec.ID) {
@@ -421,6 +421,26 @@ func (m *Manager) publishStates(last map[fsapi.DriveID]drive.State) {
 			m.upkeep.RetryNow()
 		}
 	}
+	if m.anyReturned() {
+		m.upkeep.RetryNow()
+	}
+}
+
+// anyReturned reports whether a drive has come back from an outage since the last call. The published states do not tell:
+// a draining or read-only drive keeps its state while it is suspect.
+func (m *Manager) anyReturned() (returned bool) {
+	healthySince := map[fsapi.DriveID]time.Time{}
+	for _, e := range m.Table.List() {
+		var since time.Time
+		if Healthy(e.Watch) {
+			since = e.Watch.Status().Since // it also reveals an outage between two calls
+		}
+		was, known := m.healthySince[e.ID]
+		returned = returned || known && !since.IsZero() && !since.Equal(was)
+		healthySince[e.ID] = since
+	}
+	m.healthySince = healthySince
+	return returned
 }
 
 // logState logs a change of state: one line when a drive becomes unreachable, and one when it is

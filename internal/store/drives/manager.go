@@ -91,6 +91,8 @@ type Manager struct {
 	changing sync.Mutex         // held while a record is changed; taken before Table.mu
 	checks   chan chan struct{} // asks Run for a health check, after which it closes the channel
 	wakeup   chan struct{}      // holds a token when a drive may have changed
+
+	healthySince map[fsapi.DriveID]time.Time // as anyReturned saw it last; zero for an unhealthy drive; owned by Run
 }
 
 // New returns a manager with no drive open. Closing o.Node closes the drives.

@@ -78,3 +78,6 @@ func (u *Upkeep) SweepIfDue(ctx context.Context) (done bool, err error) { return
 func (u *Upkeep) SetTakenOver() {
 	u.o.HadOtherOwner = func(context.Context, drive.Drive) (bool, error) { return true, nil }
 }
+
+// AwaitScheduler waits for a pass of the scheduler that begins after the call.
+func (u *Upkeep) AwaitScheduler(ctx context.Context) error { return NewBarrier(u).awaitScheduler(ctx) }

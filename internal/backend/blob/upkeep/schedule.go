@@ -362,6 +362,7 @@ func (sched *scheduler) startForDrives(ctx context.Context, kinds map[fsapi.Driv
 		is := func(j job.Job) bool { return j.Kind == kind && slices.Equal(j.Args, args[id]) }
 		if i := slices.IndexFunc(jobs, is); i >= 0 && !jobs[i].State.Ended() {
 			delete(args, id)
+			delete(sched.drives.tried, id) // no attempt was made: this job may yet fail on what it met before a drive returned
 		}
 	}
 	used, err := sched.drivesInUse(ctx, args)
