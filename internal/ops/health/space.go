@@ -73,8 +73,12 @@ func FullVolumes(ctx context.Context, ds *drives.Table, table *volumes.Table, u 
 			r.free = offer
 		}
 		total, disks := ds.DisksFor(r.copies)
-		if r.free.AllCopies >= drive.LowSpaceThreshold(segment, total) {
+		low := drive.LowSpaceThreshold(segment, total)
+		if r.free.AllCopies >= low {
 			continue
+		}
+		if back, err := ds.AvailableAfterOutage(ctx, r.copies); err == nil && back.AllCopies >= low {
+			continue // the absent drives are reported, and deleting files would not help (D28)
 		}
 		what := freeSpaceAdvice(ctx, table, &r, failover)
 		var causes, commands []string

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
@@ -184,14 +185,39 @@ func (t *Table) LastAvailable(ctx context.Context, copies []policy.Copy) (local.
 	return availableWith(ctx, t, copies, held.PendingBytes, func(id fsapi.DriveID) int64 { return held.Drives[id].Evictable.Bytes }), nil
 }
 
+// AvailableAfterOutage is LastAvailable as if all drives were reachable. One that has not reported counts as having room. It
+// tells full drives from absent ones (D28), and promises nothing.
+func (t *Table) AvailableAfterOutage(ctx context.Context, copies []policy.Copy) (local.FreeSpace, error) {
+	held, err := t.tally.Summary(ctx)
+	if err != nil {
+		return local.FreeSpace{}, err
+	}
+	return availableOn(ctx, t, copies, held.PendingBytes, func(tier string) []Free {
+		on := t.FreeOn(tier, func(id fsapi.DriveID) int64 { return held.Drives[id].Evictable.Bytes }, nil)
+		for i := range on {
+			on[i].unreachable = false
+		}
+		absent := unreported(t, tier)
+		for i := range absent { // each may be on a node of its own
+			on = append(on, Free{node: ":" + strconv.Itoa(i), free: UnknownCapacity / int64(absent)})
+		}
+		return on
+	}), nil
+}
+
 // availableWith computes the free space as if each drive had more(id) free bytes beyond its last report. It
 // calls more with the table locked. pending is redundancy.Summary.PendingBytes.
 func availableWith(ctx context.Context, t *Table, copies []policy.Copy, pending [3]int64, more func(fsapi.DriveID) int64) local.FreeSpace {
+	return availableOn(ctx, t, copies, pending, func(tier string) []Free { return t.FreeOn(tier, more, nil) })
+}
+
+// availableOn computes the free space on the drives that freeOn returns for each tier.
+func availableOn(ctx context.Context, t *Table, copies []policy.Copy, pending [3]int64, freeOn func(tier string) []Free) local.FreeSpace {
 	pinned := slices.ContainsFunc(copies, func(c policy.Copy) bool { return !c.Evictable })
 	r := local.FreeSpace{AllCopies: UnknownCapacity}
 	unclaimed := int64(0) // MinCopies once the pending copies are written
 	for _, c := range copies {
-		on := t.FreeOn(c.Tier, more, nil)
+		on := freeOn(c.Tier)
 		if len(on) == 0 && t.onTier(c.Tier) >= c.WriteQuorum() {
 			r.MinCopies, unclaimed = UnknownCapacity, UnknownCapacity // a write fails at the drives, once they respond
 			continue
