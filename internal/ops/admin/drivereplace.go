@@ -51,7 +51,7 @@ func (h *Drives) replaceDrive(ctx context.Context, req api.DriveReplace) (api.Dr
 	if out.Drive, err = h.describeDrive(ctx, by); err != nil {
 		return out, err
 	}
-	out.Drive.Note = problem.Lines(out.Drive.Note, h.manager.ConfigNote(by))
+	out.Drive.Note = problem.Lines(h.drives.MemoryWarning(by), out.Drive.Note, h.manager.ConfigNote(by))
 	if h.drives.Recorded(id) { // the job may have ended
 		out.Old, err = h.describeDrive(ctx, id)
 	}

@@ -53,7 +53,7 @@ func (h *Drives) addDrive(ctx context.Context, req api.DriveAdd) (api.Drive, err
 	}
 	d, err := h.describeDrive(ctx, id)
 	d.Report = drives.ReportAdded(ctx, h.drives, id, req)
-	d.Note = problem.Lines(h.drives.Get(id).CreationNote, d.Note)
+	d.Note = problem.Lines(h.drives.Get(id).CreationNote, h.drives.MemoryWarning(id), d.Note)
 	if h.drives.Guard.Preserved(id) {
 		return d, err
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/mountinfo"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/store/drives"
 )
 
 // machine probes the local file systems with a timeout, since any of them may hang. Safe for concurrent use.
@@ -116,7 +117,7 @@ func (m *machine) contents(dir string) (drive, others bool) {
 	return drive, others
 }
 
-func (f *folder) inMemory() bool { return f.system.Type == "tmpfs" || f.system.Type == "ramfs" }
+func (f *folder) inMemory() bool { return drives.InMemory(f.system) }
 
 func (f *folder) onSystemDisk() bool { return device.Overlap(f.Disk, device.Of("/").Disk) }
 

@@ -91,6 +91,18 @@ func (t *Table) SharedDiskWarning(id fsapi.DriveID) string {
 	return strings.Join(names, " and ") + " are " + where + ": one failure loses all of them, and replicas on them count as one"
 }
 
+// InMemory reports whether a file system loses its files when the machine stops.
+func InMemory(fs device.FileSystem) bool { return fs.Type == "tmpfs" || fs.Type == "ramfs" }
+
+// MemoryWarning warns that the directory of an open drive on this machine is in memory; "": it is not.
+func (t *Table) MemoryWarning(id fsapi.DriveID) string {
+	e := t.Get(id)
+	if fs := device.FileSystemAt(e.Mount); e.Kind == KindDir && InMemory(fs) {
+		return fmt.Sprintf("its directory is in memory (%s): everything on this drive is lost at a reboot. Use a disk for data that you want to keep", fs.Type)
+	}
+	return ""
+}
+
 // warnSharedDisks logs the drives that share a disk.
 func (t *Table) warnSharedDisks() {
 	by := map[string][]string{}
