@@ -123,7 +123,7 @@ var layers = []layer{
 	{pkg: "backend/drive/bucket", imports: "backend/drive backend/drive/identity backend/object"},
 	{pkg: "backend/drive/identity"},
 	{pkg: "backend/drive/remote", imports: "backend/drive backend/drive/device backend/drive/dir backend/drive/identity transport/rpc core/osfs"},
-	{pkg: "backend/drive/diskcache", imports: "backend/drive backend/drive/watch core/osfs"},
+	{pkg: "backend/drive/diskcache", imports: "backend/drive backend/drive/device backend/drive/watch core/osfs"},
 	{pkg: "backend/drive/*", imports: "backend/drive"},
 	{pkg: "backend/keyring", imports: "core/osfs"},
 	{pkg: "backend/keyring/kms", imports: "backend/keyring core/osfs"},

@@ -10,8 +10,11 @@
 // (drive.Uncached). Deleting, writing or replacing a blob through the cache invalidates its pages. Changes by
 // other processes go unnoticed, so Options.Cache should select only immutable blobs (D3).
 //
-// The package starts no goroutines. The reader that misses a page fetches and stores it, and concurrent readers
-// wait for that fetch. Drive.mu, the only lock, is a leaf and is not held during I/O.
+// While its disk has failed or is not mounted, the cache is offline: it keeps nothing open there, writes nothing,
+// and passes reads to the drive. A timer looks for the disk's loss and return.
+//
+// The reader that misses a page fetches and stores it, and concurrent readers wait for that fetch. Drive.mu is a
+// leaf and is not held during I/O. Reads and writes never take Drive.sessionMu.
 package diskcache
 
 import (
@@ -49,6 +52,9 @@ type Options struct {
 	// Cache says which blobs to cache; nil: all.
 	Cache func(name string) bool
 
+	// Watch is the time between two checks of the directory's disk, on the real clock; 5 s.
+	Watch time.Duration
+
 	FS    osfs.FS      // osfs.OS
 	Clock clock.Clock  // clock.Real
 	Log   *slog.Logger // discards
@@ -65,7 +71,6 @@ type Drive struct {
 	drive.Drive
 	o     Options
 	id    fsapi.DriveID
-	lock  io.Closer
 	bufs  sync.Pool // of *[]byte, headerLen + Page
 	count counters
 	// written counts pages against Options.WriteRate.
@@ -76,7 +81,15 @@ type Drive struct {
 	uncommitted atomic.Int64 // bytes of pages of blobs that are not committed yet
 	paused      atomic.Int64 // Unix nanoseconds until which nothing is written
 
-	mu      sync.Mutex
+	session   atomic.Pointer[session] // nil while the cache is offline
+	sessionMu sync.Mutex              // held to begin a session, and by Close
+	watchdog  *time.Timer             // guarded by sessionMu
+	mount     string                  // mount point of the last session; guarded by sessionMu
+
+	mu sync.Mutex
+	// parked is the index of the last session, less the blobs that have changed since. Only its pages are valid
+	// when the disk returns. It is nil unless a session has ended and none has followed. Guarded by mu.
+	parked  *index
 	index   *index         // guarded by mu
 	fetches map[key]*fetch // guarded by mu
 	// mutable holds the few blobs that were passed to Replace, which are not cached. Guarded by mu.
@@ -104,9 +117,9 @@ type counters struct{ hits, hitBytes, misses, filled, bad, failures atomic.Uint6
 
 // Open wraps a drive with a cache, reusing the pages already in the directory. It returns fsapi.Invalid for bad
 // options, fsapi.Busy if another process has locked the directory, and otherwise fsapi.IO. After an error the
-// drive remains open.
+// drive remains open. If fstab(5) shows that the directory's disk is not mounted, the cache starts offline.
 func Open(o Options) (*Drive, error) {
-	o.Page = cmp.Or(o.Page, defaultPage)
+	o.Page, o.Watch = cmp.Or(o.Page, defaultPage), cmp.Or(o.Watch, defaultWatch)
 	if o.FS == nil {
 		o.FS = osfs.OS{}
 	}
@@ -122,11 +135,8 @@ func Open(o Options) (*Drive, error) {
 	}
 	d.written = ratelimit.New(o.Clock, o.WriteRate)
 	d.nonce.Store(rand.Uint64())
-	if err := d.lockDir(); err != nil {
+	if err := d.start(); err != nil {
 		return nil, err
-	}
-	if err := d.load(); err != nil {
-		return nil, errors.Join(err, d.lock.Close())
 	}
 	return d, nil
 }
@@ -135,18 +145,8 @@ func (d *Drive) failed(what string, err error) error {
 	return fsapi.Errorf(fsapi.IO, "disk cache %s of drive %s: %s: %w", d.o.Dir, d.Info().Name, what, err)
 }
 
-// lockDir creates the directory and locks it.
-func (d *Drive) lockDir() (err error) {
-	if err := d.o.FS.MkdirAll(d.pages(), 0o700); err != nil {
-		return d.failed("make it", err)
-	}
-	if d.lock, err = d.o.FS.Lock(path.Join(d.o.Dir, "lock")); err != nil {
-		return fsapi.Errorf(fsapi.Busy, "disk cache %s of drive %s is in use by another process: %w", d.o.Dir, d.Info().Name, err)
-	}
-	return nil
-}
-
 func (d *Drive) pages() string           { return path.Join(d.o.Dir, "pages") }
+func (d *Drive) lockFile() string        { return path.Join(d.o.Dir, "lock") }
 func (d *Drive) identity() string        { return path.Join(d.o.Dir, "identity") }
 func (d *Drive) cacheable(n string) bool { return d.o.Cache == nil || d.o.Cache(n) }
 
@@ -163,14 +163,23 @@ func (d *Drive) file(p *page) string {
 const uncommittedSuffix = ".new"
 
 // load rebuilds the index from the names and sizes of the page files. It first discards them all if they belong
-// to another drive, page size or format.
-func (d *Drive) load() error {
+// to another drive, page size or format. REQUIRES d.sessionMu.
+func (d *Drive) load() (err error) {
+	defer func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if err == nil {
+			d.parked = nil
+		} else {
+			d.index = newIndex(d.o.Bytes, d.o.Page)
+		}
+	}()
 	want := fmt.Sprintf("strake-disk-cache 1 %016x %d\n", uint64(d.id), d.o.Page)
 	if d.readIdentity() != want {
 		if err := d.o.FS.RemoveAll(d.pages()); err != nil {
 			return d.failed("empty it", err)
 		}
-		if err := d.o.FS.MkdirAll(d.pages(), 0o700); err != nil {
+		if err := d.makePages(); err != nil {
 			return d.failed("make it", err)
 		}
 		if err := osfs.ReplaceFile(d.o.FS, d.identity(), []byte(want), 0o600); err != nil {
@@ -203,18 +212,28 @@ func (d *Drive) readIdentity() string {
 	return string(b)
 }
 
-// loadFile adds a page file to the index, or removes it if it is invalid or a duplicate.
+// loadFile adds a page file to the index, or removes it if it is invalid, outdated or a duplicate.
 func (d *Drive) loadFile(sub, name string) {
 	full := path.Join(d.pages(), sub, name)
 	k, nonce, ok := parseFile(name)
 	p := &page{key: k, nonce: nonce}
 	st, err := d.o.FS.Stat(full)
-	if !ok || err != nil || d.file(p) != full || st.Size() <= headerLen || st.Size() > int64(headerLen+d.o.Page) || d.index.get(k) != nil {
-		_ = d.o.FS.RemoveAll(full) // on failure, the next Open tries again
-		return
+	ok = ok && err == nil && d.file(p) == full && st.Size() > headerLen && st.Size() <= int64(headerLen+d.o.Page)
+	var out []*page
+	d.mu.Lock()
+	if d.parked != nil {
+		was := d.parked.get(k)
+		ok = ok && was != nil && was.nonce == nonce
 	}
-	p.size = st.Size()
-	d.unlinkAll(d.index.add(p, true))
+	if ok = ok && d.index.get(k) == nil; ok {
+		p.size = st.Size()
+		out = d.index.add(p, true)
+	}
+	d.mu.Unlock()
+	if !ok {
+		_ = d.o.FS.RemoveAll(full) // on failure, the next Open tries again
+	}
+	d.unlinkAll(out)
 }
 
 // Stats reads the counters.
@@ -239,7 +258,7 @@ func (d *Drive) Close() error {
 	if d.closed.Swap(true) {
 		return err
 	}
-	return errors.Join(err, d.lock.Close())
+	return errors.Join(err, d.stop())
 }
 
 // unlinkAll removes the files of pages that are not in the index. If a removal fails, it truncates the file, so

@@ -77,7 +77,7 @@ func (r *rig) open(change func(*Options)) {
 // again opens the cache anew, as another process would.
 func (r *rig) again(change func(*Options)) {
 	r.t.Helper()
-	if err := r.lock.Close(); err != nil {
+	if err := r.stop(); err != nil {
 		r.t.Fatal(err)
 	}
 	r.open(change)

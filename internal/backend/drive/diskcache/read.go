@@ -25,7 +25,7 @@ type fetch struct {
 
 // ReadAt implements drive.Drive.
 func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (int, error) {
-	if off < 0 || len(p) == 0 || ctx.Err() != nil || d.closed.Load() || off+int64(len(p)) > int64(d.o.Page)<<32 || drive.IsUncached(ctx) || !d.cacheable(name) {
+	if off < 0 || len(p) == 0 || ctx.Err() != nil || d.session.Load() == nil || off+int64(len(p)) > int64(d.o.Page)<<32 || drive.IsUncached(ctx) || !d.cacheable(name) {
 		return d.Drive.ReadAt(ctx, name, off, p)
 	}
 	blob := keyOf(name)
@@ -120,6 +120,9 @@ func (d *Drive) readPage(p *page, name string, buf []byte) ([]byte, error) {
 
 // drop removes a page that could not be read or verified.
 func (d *Drive) drop(pg *page, why error) {
+	if !d.checkDisk() {
+		return // the page may be intact when the disk returns
+	}
 	d.mu.Lock()
 	there := d.index.get(pg.key) == pg
 	if there {
@@ -232,7 +235,7 @@ func (d *Drive) finishFetch(k key, name string, f *fetch, seen int, keep bool) {
 	}
 	switch {
 	case p == nil:
-	case f.stale || d.mutable[k.blob]:
+	case f.stale || d.mutable[k.blob] || d.session.Load() == nil:
 		out = []*page{p}
 	default:
 		p.seen = uint32(seen)
@@ -244,7 +247,7 @@ func (d *Drive) finishFetch(k key, name string, f *fetch, seen int, keep bool) {
 
 // write stores a page's file, or returns nil if it cannot. A write error pauses caching for fullPause.
 func (d *Drive) write(k key, name string, data []byte, uncommitted bool) *page {
-	if d.o.Clock.Now().UnixNano() < d.paused.Load() {
+	if d.o.Clock.Now().UnixNano() < d.paused.Load() || !d.checkDisk() {
 		return nil
 	}
 	if !d.Yield(int64(len(data))) {
@@ -260,6 +263,10 @@ func (d *Drive) write(k key, name string, data []byte, uncommitted bool) *page {
 		return p
 	}
 	d.count.failures.Add(1)
+	d.releaseIfReadOnly(err)
+	if !d.checkDisk() {
+		return nil
+	}
 	d.paused.Store(d.o.Clock.Now().Add(fullPause).UnixNano())
 	d.o.Log.Warn("a disk cache cannot be written; it is left as it is for a while", "drive", d.Info().Name, "dir", d.o.Dir, "err", err)
 	d.unlinkAll([]*page{p})
@@ -293,7 +300,7 @@ func (d *Drive) Limit() int64 { return d.o.Bytes }
 
 func (d *Drive) writeFile(name string, b []byte) error {
 	f, err := d.o.FS.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if errors.Is(err, os.ErrNotExist) {
+	if errors.Is(err, os.ErrNotExist) && d.checkDisk() { // or MkdirAll would build the path in an empty mount point
 		if err = d.o.FS.MkdirAll(path.Dir(name), 0o700); err == nil {
 			f, err = d.o.FS.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 		}
@@ -307,7 +314,7 @@ func (d *Drive) writeFile(name string, b []byte) error {
 
 // Warm implements drive.Warmer.
 func (d *Drive) Warm(ctx context.Context, name string) (int64, error) {
-	if !d.cacheable(name) {
+	if !d.cacheable(name) || d.session.Load() == nil {
 		return 0, nil
 	}
 	st, err := d.Stat(ctx, name)

@@ -15,6 +15,9 @@ func (d *Drive) Forget(name string) {
 			f.stale = true
 		}
 	}
+	if d.parked != nil {
+		d.parked.removeBlob(b)
+	}
 	out := d.index.removeBlob(b)
 	d.mu.Unlock()
 	d.unlinkAll(out)
@@ -158,7 +161,7 @@ func (d *Drive) publish(name string, pages []*page) {
 			continue
 		}
 		d.mu.Lock()
-		if d.mutable[p.key.blob] {
+		if d.mutable[p.key.blob] || d.session.Load() == nil {
 			out = append(out, p)
 		} else {
 			out = append(out, d.index.add(p, false)...)
