@@ -73,7 +73,7 @@ var layers = []layer{
 	{pkg: "transport/wire/rpcbind", imports: "transport/wire/xdr"},
 	{pkg: "transport/wire/*", std: true},
 	{pkg: "transport/oncrpc", imports: "transport/stream transport/window transport/wire/*"},
-	{pkg: "transport/stream"},
+	{pkg: "transport/stream", imports: "core/osfs"},
 	{pkg: "transport/rpc", imports: "transport/stream"},
 	{pkg: "transport/window"},
 	{pkg: "transport/fuseconn", std: true}, // so that others could use it
@@ -154,10 +154,10 @@ var layers = []layer{
 	{pkg: "auth/iam"},
 	{pkg: "auth/minio", imports: "auth/iam"},
 	{pkg: "auth/pairing"},
-	{pkg: "auth/certs", imports: "auth/authority backend/keyring backend/meta core/config core/osfs"},
+	{pkg: "auth/certs", imports: "auth/authority backend/keyring backend/meta core/config core/osfs transport/stream"},
 
 	// Doors translate a protocol and hold no truth; none knows another.
-	{pkg: "door/httpdoor", imports: "transport/window vfs"},
+	{pkg: "door/httpdoor", imports: "transport/stream transport/window vfs"},
 	{pkg: "door/export", imports: "vfs auth/access"},
 	{pkg: "door/roam", imports: "vfs"},
 	{pkg: "door/session", imports: "vfs vfs/message transport/rpc auth/access"},

@@ -162,7 +162,7 @@ func serveOnce(ctx context.Context, again <-chan struct{}, cfg config.Config, lo
 }
 
 func newServer(log *slog.Logger, p *agent.Part) *server {
-	s := &server{log: log, doors: doorSet{log: log}, part: p, gates: new(forward.Gates), restarting: make(chan struct{})}
+	s := &server{log: log, doors: doorSet{log: log}, part: p, gates: &forward.Gates{Log: log}, restarting: make(chan struct{})}
 	s.addDoors()
 	if p != nil && p.Term != nil {
 		s.term, s.gates = p.Term, p.Term.Gates

@@ -3,6 +3,7 @@ package certs
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"log/slog"
 	"net"
 	"net/http"
 	"path/filepath"
@@ -12,11 +13,12 @@ import (
 	"golang.org/x/crypto/acme/autocert"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/transport/stream"
 )
 
 // openACME gets certificates by ACME (RFC 8555) when a client first asks for a name, and keeps them in dir.
 // autocert renews them, with timers that run until the process ends.
-func (s *source) openACME(dir string) (err error) {
+func (s *source) openACME(dir string, log *slog.Logger) (err error) {
 	c := &s.settings
 	m := &autocert.Manager{
 		Prompt: autocert.AcceptTOS, Email: c.Email, Cache: autocert.DirCache(dir),
@@ -37,7 +39,7 @@ func (s *source) openACME(dir string) (err error) {
 		return m.GetCertificate(hello)
 	}
 	if c.HTTP != "" {
-		s.challenges, err = serveChallenges(c.HTTP, m.HTTPHandler(http.NotFoundHandler()))
+		s.challenges, err = serveChallenges(c.HTTP, m.HTTPHandler(http.NotFoundHandler()), log)
 	}
 	return err
 }
@@ -48,14 +50,14 @@ type challenges struct {
 	ended  chan struct{}
 }
 
-func serveChallenges(at string, handler http.Handler) (*challenges, error) {
+func serveChallenges(at string, handler http.Handler, log *slog.Logger) (*challenges, error) {
 	l, err := net.Listen("tcp", at)
 	if err != nil {
 		return nil, fsapi.Errorf(fsapi.Busy, "listen on tls.http=%s: %w", at, err)
 	}
 	c := &challenges{ended: make(chan struct{})}
 	c.server = &http.Server{
-		Addr: l.Addr().String(), ReadHeaderTimeout: 30 * time.Second,
+		Addr: l.Addr().String(), ReadHeaderTimeout: 30 * time.Second, ConnState: stream.TrackIdle,
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if host, _, err := net.SplitHostPort(r.Host); err == nil {
 				r.Host = host // autocert knows names without ports
@@ -65,7 +67,7 @@ func serveChallenges(at string, handler http.Handler) (*challenges, error) {
 	}
 	go func() {
 		defer close(c.ended)
-		_ = c.server.Serve(l) // a challenge that is not answered fails the handshake that asked for the certificate
+		_ = c.server.Serve(stream.LimitClients(l, log)) // an unanswered challenge fails the handshake that asked for the certificate
 	}()
 	return c, nil
 }

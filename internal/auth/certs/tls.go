@@ -110,7 +110,7 @@ func (t *Set) open(ctx context.Context, c *config.TLS) (*source, error) {
 		if t.o.Leader != nil { // an authority's challenge may come to any node, and only the one that asked can answer
 			return nil, fsapi.Errorf(fsapi.NotSupported, "with tls.mode = acme only the leader has the certificates")
 		}
-		return s, s.openACME(t.o.ACMEDir)
+		return s, s.openACME(t.o.ACMEDir, t.o.Log)
 	}
 	return s, nil
 }

@@ -1,6 +1,7 @@
 package forward
 
 import (
+	"log/slog"
 	"net"
 	"os"
 	"slices"
@@ -93,6 +94,9 @@ func (g *Gate) Close() (err error) {
 // Gates holds the gates of one server, by configuration section. The zero value is for a server without a
 // Proxy. Safe for concurrent use.
 type Gates struct {
+	// Log is told when the clients of the gates' own ports reach their limit. It may be nil.
+	Log *slog.Logger
+
 	proxy  *Proxy // owns the ports; nil: the gates open their own
 	hosted bool   // the gates belong to a Host, not to the server of one leader term
 
@@ -166,7 +170,7 @@ func (gs *Gates) open(section string, c *config.Config) (*Gate, error) {
 		}
 		return NewForwardedGate(at), nil
 	}
-	l, err := listen(section, c)
+	l, err := listen(section, c, gs.Log)
 	if l == nil || err != nil {
 		return nil, err
 	}

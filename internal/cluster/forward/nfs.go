@@ -5,11 +5,11 @@ import (
 	"net"
 	"slices"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/transport/stream"
 )
 
 // NFS needs client affinity: the sessions, opens and locks of an NFSv4 client exist only in the memory of one
@@ -105,25 +105,12 @@ func (bs *bindings) sweep(now time.Time) {
 	defer bs.mu.Unlock()
 	for client, b := range bs.m {
 		if len(b.conns) > 0 || b.arriving > 0 {
-			b.conns = slices.DeleteFunc(b.conns, isClosed)
+			b.conns = slices.DeleteFunc(b.conns, stream.IsClosed)
 			b.used = now
 		} else if now.Sub(b.used) > bindingLinger {
 			delete(bs.m, client)
 		}
 	}
-}
-
-// isClosed reports whether c has been closed locally. It probes the descriptor, because doors need the raw
-// socket, which rules out a wrapper that observes Close.
-func isClosed(c net.Conn) bool {
-	switch c := c.(type) {
-	case interface{ Closed() bool }:
-		return c.Closed()
-	case syscall.Conn:
-		raw, err := c.SyscallConn()
-		return err != nil || raw.Control(func(uintptr) {}) != nil
-	}
-	return true
 }
 
 // handleNFS routes a new NFS connection. Time spent without a leader does not count towards hostWait.

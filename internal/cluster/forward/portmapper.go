@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/door/rpcbind"
 	"github.com/strakefs/strake/internal/transport/discovery"
 	"github.com/strakefs/strake/internal/transport/oncrpc"
+	"github.com/strakefs/strake/internal/transport/stream"
 	"github.com/strakefs/strake/internal/transport/wire/nfs3"
 	wire "github.com/strakefs/strake/internal/transport/wire/nlm"
 	portmap "github.com/strakefs/strake/internal/transport/wire/rpcbind"
@@ -98,7 +99,7 @@ func (p *PortMapper) openMapper(host netip.Addr, services []rpcbind.Service) err
 		Name: "port mapper", Programs: []oncrpc.Program{rpcbind.Mapper(services)}, MaxRecord: MaxSmallCall,
 		MaxConnections: p.c.Connections, Log: p.log,
 	})
-	p.mapper.Serve(l)
+	p.mapper.Serve(stream.LimitClients(l, p.log))
 	p.mapper.ServePacket(c)
 	return nil
 }

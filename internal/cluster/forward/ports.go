@@ -3,6 +3,7 @@ package forward
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net"
 	"slices"
 	"strconv"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/transport/stream"
 )
 
 // UsualPort returns the default port of the REST door, or of a door that supports listen = "auto".
@@ -17,9 +19,18 @@ func UsualPort(door string) string {
 	return strconv.Itoa(map[string]int{"rest": 7420, "s3": 7421, "webdav": 7422, "nfs": 2049}[door])
 }
 
-// listen opens the port of a door; nil if the door is off. auto means the usual port on loopback, or a free
+// listen opens the port of a door, whose clients count towards the process's budget; nil if the door is off.
+func listen(door string, c *config.Config, log *slog.Logger) (net.Listener, error) {
+	l, err := bind(door, c)
+	if l == nil || err != nil {
+		return nil, err
+	}
+	return stream.LimitClients(l, log), nil
+}
+
+// bind opens the port of a door; nil if the door is off. auto means the usual port on loopback, or a free
 // one if that is taken.
-func listen(door string, c *config.Config) (net.Listener, error) {
+func bind(door string, c *config.Config) (net.Listener, error) {
 	where, advice := c.ListenOf(door), "give another address, or off"
 	switch where {
 	case "":
@@ -153,7 +164,7 @@ func (x *Proxy) open(door string) (net.Addr, error) {
 	if x.ctx.Err() != nil {
 		return nil, fsapi.Errorf(fsapi.Closed, "this node is stopping")
 	}
-	l, err := listen(door, c)
+	l, err := listen(door, c, x.o.Log)
 	if l == nil || err != nil {
 		return nil, err
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/transport/stream"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -45,7 +46,8 @@ type Server struct {
 // Connections returns the number of open connections, excluding those of Listener.Passed.
 func (s *Server) Connections() int { return int(s.open.Load()) }
 
-func (s *Server) count(_ net.Conn, state http.ConnState) {
+func (s *Server) track(c net.Conn, state http.ConnState) {
+	stream.TrackIdle(Accepted(c), state)
 	switch state {
 	case http.StateNew:
 		s.open.Add(1)
@@ -92,7 +94,7 @@ func serveOne(l net.Listener, network *Network, o Options) *Server {
 			return vfs.WithCaller(network.withProxies(ctx, c), vfs.Caller{Door: o.Door, Address: vfs.AddressOf(from)})
 		},
 	}}
-	s.http.ConnState = s.count
+	s.http.ConnState = s.track
 	if o.TLS != nil && o.Browsers {
 		l = redirectListener{l}
 	}
