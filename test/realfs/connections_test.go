@@ -22,7 +22,7 @@ func TestConnectionsLeaveDescriptors(t *testing.T) {
 	s := newServer(t, "crowded", &disk{drive: tempDir(t)})
 	s.startAfter("ulimit -n 256")
 	dial := func(request string) (c net.Conn) {
-		must(t, s.machine.Netns.Do(func() (err error) {
+		must(t, s.machine.Do(func() (err error) {
 			c, err = net.Dial("tcp", strings.Trim(strings.TrimPrefix(s.URL("rest"), "http://"), "/"))
 			return err
 		}))
