@@ -22,6 +22,7 @@ var allowedGlobals = map[string]string{
 	"internal/backend/drive/dir.quotaUsers":    "a directory is of the machine, whichever store or node of the process opens it",
 	"internal/backend/drive/dir.cachedHandles": "the limit of descriptors is that of the process",
 	"internal/backend/kv/pebble.openFiles":     "the limit of descriptors is of the process, whichever group opens a database",
+	"internal/transport/stream.clients":        "the limit of descriptors is of the process, whichever door accepts a client",
 	"internal/core/osfs.createFor":             "like the umask, it applies to every file that the process creates",
 	"internal/door/localmount.process":         "sync(2) reaches the process once, whichever server, group or client in it has mounted",
 	"internal/door/localmount.hook":            "it serves that one sync(2)",

@@ -12,19 +12,20 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// clients is the budget of all listeners that LimitClients has wrapped.
-var clients = sync.OnceValue(func() *budget { return newBudget(osfs.OpenFileLimit()) })
+// clients is the budget of all listeners that LimitClients has wrapped. It is not made on first use, which may be in a
+// synctest bubble: no goroutine outside could then use its channel.
+var clients = newBudget(osfs.OpenFileLimit())
 
 // LimitClients makes l share the process's budget of client connections, so that they leave descriptors for drives
 // and metadata. While the budget is used up, Accept closes the HTTP connection that has been idle longest, or waits;
 // further clients stay in the kernel's backlog. The first time, it logs a warning to log, which may be nil.
 //
 // Accept returns the connections of l unwrapped, because doors need the raw socket.
-func LimitClients(l net.Listener, log *slog.Logger) net.Listener { return clients().limit(l, log) }
+func LimitClients(l net.Listener, log *slog.Logger) net.Listener { return clients.limit(l, log) }
 
 // TrackIdle lets an idle HTTP connection give way to a new client. It is an http.Server.ConnState, and ignores
 // connections that did not come from LimitClients.
-func TrackIdle(c net.Conn, state http.ConnState) { clients().trackIdle(c, state) }
+func TrackIdle(c net.Conn, state http.ConnState) { clients.trackIdle(c, state) }
 
 const (
 	// minIdle spares a connection between two requests: its client could not tell whether the next one was executed.
