@@ -449,7 +449,15 @@ func TestRebuiltAmongVoters(t *testing.T) {
 	home.refused("is unreachable", voters...)
 	for _, m := range others {
 		m.config(door + "[data]\npassword_file = \"" + password + "\"\n")
+		away := home.on(m.host).Since
 		m.start()
+		// The node restarts at once to put its log aside. The command waits for that only if the leader has seen the node.
+		n.until("the leader has seen "+m.host, func() string {
+			if now := home.on(m.host); away != nil && now.Since != nil && now.Since.Equal(*away) {
+				return now.Error
+			}
+			return ""
+		})
 	}
 	home.run(voters...)
 	n.voters(3, all...).holds("/file", file)
