@@ -313,9 +313,9 @@ func (c *chronicle) deaf(m *machine, heard, yes bool) {
 			from, to = m, other
 		}
 		if yes {
-			from.ns.IP("neigh replace " + to.address + " lladdr 02:00:00:00:00:01 dev eth0 nud permanent")
+			c.shell.ip(from.ns, "neigh replace "+to.address+" lladdr 02:00:00:00:00:01 dev eth0 nud permanent")
 		} else {
-			from.ns.IP("neigh del " + to.address + " dev eth0")
+			c.shell.ip(from.ns, "neigh del "+to.address+" dev eth0")
 		}
 	}
 }

@@ -33,6 +33,7 @@ type storm struct {
 	*network
 	t     *testing.T
 	rnd   *rand.Rand
+	shell *netShell
 	nodes []*machine
 	token string
 	began time.Time
@@ -72,7 +73,7 @@ func TestStorm(t *testing.T) {
 func newStorm(t *testing.T, nodes int, tags ...string) *storm {
 	t.Helper()
 	n := newNetwork(t, tags...)
-	s := &storm{network: n, t: t, rnd: rand.New(rand.NewPCG(*flagSeed, 0)), stop: make(chan struct{}), began: time.Now()}
+	s := &storm{network: n, t: t, shell: newNetShell(t), rnd: rand.New(rand.NewPCG(*flagSeed, 0)), stop: make(chan struct{}), began: time.Now()}
 	for range nodes {
 		m := n.machine()
 		m.config(door)
@@ -239,7 +240,7 @@ func (s *storm) signal(m *machine, sig syscall.Signal) {
 
 func (s *storm) link(m *machine, state string) {
 	s.t.Helper()
-	s.bridge.IP("link set " + m.host + " " + state)
+	s.shell.ip(s.bridge, "link set "+m.host+" "+state)
 	m.away = state == "down"
 }
 
@@ -248,9 +249,9 @@ func (s *storm) apart(a, b *machine, yes bool) {
 	s.t.Helper()
 	for _, m := range [][2]*machine{{a, b}, {b, a}} {
 		if yes {
-			m[0].ns.IP("neigh replace " + m[1].address + " lladdr 02:00:00:00:00:01 dev eth0 nud permanent")
+			s.shell.ip(m[0].ns, "neigh replace "+m[1].address+" lladdr 02:00:00:00:00:01 dev eth0 nud permanent")
 		} else {
-			m[0].ns.IP("neigh del " + m[1].address + " dev eth0")
+			s.shell.ip(m[0].ns, "neigh del "+m[1].address+" dev eth0")
 		}
 	}
 }
