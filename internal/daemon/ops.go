@@ -39,6 +39,7 @@ func (s *stack) openOps(ctx context.Context, _ datadir.Mode) error {
 	s.survival = &health.Survival{
 		Config: &st.Config, DataDir: st.Dir.Path, Engine: st.Engine, Meta: st.Meta, Drives: st.Drives, Tally: st.Tally, Volumes: st.Volumes,
 		Backups: st.Backups, Members: s.nodes.Table, Voters: failover, Nodes: s.nodes, VotersAdvice: s.nodes.Auto.Advice, Kit: s.admin.Kits.Reminder,
+		Points: st.Upkeep.Points, Clock: st.Clock,
 	}
 	s.admin.Kits.Policies, s.admin.Drives.Policies = s.survival.Policies, s.survival.Policies
 	s.drills = admin.NewDrills(admin.DrillOptions{

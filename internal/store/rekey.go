@@ -39,6 +39,9 @@ func (r upkeepKeys) Prune(ctx context.Context, vol fsapi.VolumeID, below fsapi.K
 	if err := n.Backups.Renew(ctx); err != nil {
 		return fsapi.Errorf(fsapi.Busy, "a drive's copy of the metadata may need the old keys: %w", err)
 	}
+	if err := n.Upkeep.Points.Renew(ctx); err != nil { // the history before that checkpoint stays until they have passed it
+		return err
+	}
 	for _, v := range r.Versions(vol) {
 		if v >= below {
 			break

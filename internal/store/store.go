@@ -320,6 +320,7 @@ func (n *Store) OpenData(ctx context.Context, mode datadir.Mode, nodes drives.No
 	n.Tally = n.newTally()
 	backups.Tally = n.Tally
 	backups.PackJournal = func(ctx context.Context) { n.Upkeep.PackLocal(ctx) } // upkeep is created later
+	backups.Points = func(tier string) []meta.CompletePoint { return n.Upkeep.Points.Kept(tier) }
 	n.Backups = backup.New(backups)
 	n.MetaScrub = n.newMetaScrubber()
 	n.Billing = billing.NewLedger(n.Meter, n.Meta, n.Engine.LastSeq, n.Clock)

@@ -23,6 +23,8 @@
 // drive's newest checkpoint and its groups are deleted only after a newer checkpoint was verified on that drive or, if
 // both do not fit, on another.
 //
+// The states that Options.Keep names are exempt from these limits.
+//
 // # Other histories and stores
 //
 // An epoch with batches that the engine lacks is pinned, and outlasts these limits: see Pin. A Shipper takes all of meta/ for

@@ -104,7 +104,7 @@ func (s *Shipper) groupWakeup() time.Time {
 
 // thin omits the puts that later batches of the run overwrite or delete, if they include many frames. The states
 // between the batches are then incomplete. All get the last one's stamp, so that RestoreAt stops at none of them: a
-// restored extent must not point at a missing frame (D1).
+// restored extent must not point at a missing frame (D1). A batch with a mark (Options.IsMark) counts as the end of a run.
 func (p *batchRun) thin(o *Options) {
 	few := o.GroupBytes / fewFramesDivisor
 	if p.frames <= few {
@@ -112,7 +112,7 @@ func (p *batchRun) thin(o *Options) {
 	}
 	thinned := batchRun{batches: make([][]byte, 0, len(p.batches))}
 	var omitted int64
-	replaced := map[string]bool{}
+	replaced, stamp := map[string]bool{}, p.stamp
 	for _, enc := range slices.Backward(p.batches) {
 		b, _, err := kv.DecodeBatch(enc)
 		if err != nil { // a scrub of the copies finds that
@@ -120,6 +120,10 @@ func (p *batchRun) thin(o *Options) {
 		}
 		if p.stamp.Time().Sub(b.Stamp.Time()) > 2*o.GroupAge { // a backlog: too much history would be lost
 			return
+		}
+		if o.IsMark != nil && slices.ContainsFunc(b.Ops, func(op kv.Op) bool { return o.IsMark(op.Key) }) {
+			clear(replaced)
+			stamp = b.Stamp
 		}
 		ops := b.Ops
 		kept := len(ops)
@@ -135,7 +139,7 @@ func (p *batchRun) thin(o *Options) {
 			kept--
 			ops[kept] = op
 		}
-		b.Ops, b.Stamp = ops[kept:], p.stamp
+		b.Ops, b.Stamp = ops[kept:], stamp
 		thinned.add(b)
 	}
 	if omitted <= few {

@@ -70,6 +70,11 @@ func (r *restorer) run(ctx context.Context, drives []drive.Drive) (Restored, err
 		maps.DeleteFunc(r.catalog.locations, func(id blobID, _ []drive.Drive) bool { return id.epoch != r.onlyEpoch })
 		r.catalog.highestEpoch = r.onlyEpoch
 	}
+	return r.restore(ctx)
+}
+
+// restore applies the blobs in r.catalog.
+func (r *restorer) restore(ctx context.Context) (Restored, error) {
 	verifyOnly := r.apply == nil
 	if verifyOnly {
 		r.apply = func(kv.Batch) error { return nil }

@@ -30,11 +30,13 @@ type retention struct {
 	base      *blobID     // the newest checkpoint
 	baseStamp clock.Stamp // of base
 	floor     *blobID     // nothing before it is kept; may be nil
+	kept      *blobID     // a checkpoint that stays despite all of these, with everything after it; may be nil
 }
 
 // retentionFor returns a drive's current retention. REQUIRES logMu.
 func (s *Shipper) retentionFor(p *driveState) retention {
 	r := retention{from: math.MaxUint64, maxBytes: s.budget.historyLimit(p, s.baseBytes), base: s.base, baseStamp: s.baseStamp, floor: s.historyFloor}
+	r.kept = s.keptCheckpoint(p)
 	if s.o.HistoryAge > 0 {
 		r.from = stampAt(s.o.Ages.Or(clock.Real)().Cutoff(s.o.HistoryAge))
 	}
@@ -75,13 +77,18 @@ func (r *retention) expiredBlobs(history map[blobID]storedBlob) ([]blobID, histo
 			first = i
 		}
 	}
+	last := len(checkpoints) - 1
+	if r.kept != nil && slices.Contains(checkpoints, *r.kept) {
+		last = slices.Index(checkpoints, *r.kept)
+		first = min(first, last)
+	}
 	for oldest := first; ; first++ {
 		expired := r.obsoleteAt(history, checkpoints[first])
 		left := total
 		for _, o := range expired {
 			left -= history[o].size
 		}
-		if r.maxBytes == 0 || left <= r.maxBytes || first == len(checkpoints)-1 {
+		if r.maxBytes == 0 || left <= r.maxBytes || first == last {
 			from := history[checkpoints[first]].stamp
 			if checkpoints[first] == *r.base {
 				from = r.baseStamp

@@ -46,6 +46,8 @@ type Options struct {
 	// IsFrame reports whether a key holds file data that is deleted when it is packed. Such values do not count towards
 	// GroupBytes, and a group may omit them if it also deletes them. May be nil.
 	IsFrame func(key []byte) bool
+	// IsMark reports whether a key marks a batch whose state must be restorable, so that no frame of it is omitted. May be nil.
+	IsMark func(key []byte) bool
 	// PackFrames tries to pack these frames. Run calls it shortly before it writes a group with many, one call at a time,
 	// and does not wait for it beyond GroupAge. May be nil.
 	PackFrames func(context.Context)
@@ -69,6 +71,9 @@ type Options struct {
 
 	// HistoryAge is how long history is kept for point-in-time restores; 0 keeps none.
 	HistoryAge time.Duration
+	// Keep returns states that a drive must stay able to restore, whatever the limits of the history. Their stamps are ignored,
+	// and epoch 0 is the current one. It must be fast, and must not call the Shipper. May be nil.
+	Keep func(drive.Drive) []Position
 	// AbandonedAge is how long the last state of an abandoned epoch is kept, whatever the other limits: see Pin. With 0 it
 	// is ordinary history.
 	AbandonedAge time.Duration

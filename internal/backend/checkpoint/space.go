@@ -174,8 +174,11 @@ func (j *catchUpPass) verify(ctx context.Context, d drive.Drive, o blobID) error
 	return j.unlocked(func() error { return verifyBlob(ctx, d, o, j.s.o.StoreKey) })
 }
 
-// supersededBlobs returns the drive's blobs outside the log that checkpoint c supersedes, unless they are pinned.
+// supersededBlobs returns the drive's blobs outside the log that checkpoint c supersedes, unless they are pinned or kept.
 func (j *catchUpPass) supersededBlobs(c blobID) (list []blobID) {
+	if kept := j.s.keptCheckpoint(j.p); kept != nil && supersededBy(*kept, c) {
+		c = *kept
+	}
 	for o := range j.p.blobs {
 		if supersededBy(o, c) && !j.s.inLog(o) {
 			list = append(list, o)

@@ -16,6 +16,9 @@ import (
 type Carry struct {
 	From kv.Reader // the present metadata, which has passed CheckReadable
 	To   *Store    // the restored metadata
+
+	// newer is a later state than From, whose records of chunks and segments take precedence; nil: there is none.
+	newer kv.Reader
 }
 
 // CheckReadable reads all records, and decodes those of volumes, drives, segments and chunks. It returns fsapi.NotExist
@@ -138,6 +141,15 @@ func (c Carry) moveChunk(w kv.Tx, key []byte) (fewer bool, err error) {
 // putChunk writes the present record of a chunk, with its journal frame or the record of its segment. It writes
 // nothing, and reports false, if the present metadata knows no place with the chunk's bytes.
 func (c Carry) putChunk(w kv.Tx, vol fsapi.VolumeID, chunk *fsapi.Chunk) (stored bool, err error) {
+	if c.newer != nil {
+		later, known, err := getChunk(c.newer, chunkKey(nil, tabChunk, vol, &chunk.ID))
+		if err != nil {
+			return false, err
+		}
+		if known {
+			return Carry{From: c.newer, To: c.To}.putChunk(w, vol, &later)
+		}
+	}
 	loc := chunk.Loc
 	if loc.Segment.IsJournal() {
 		key := journalKey(nil, vol, loc)
@@ -164,7 +176,11 @@ func (c Carry) putChunk(w kv.Tx, vol fsapi.VolumeID, chunk *fsapi.Chunk) (stored
 // presentSegment returns the present record of a segment, if that lists enough parts to read it. The result is not
 // condemned: the restored files may need it, and otherwise garbage collection condemns it again.
 func (c Carry) presentSegment(id fsapi.SegmentID) (seg fsapi.Segment, ok bool, err error) {
-	seg, ok, err = getRecord(c.From, segmentKey(nil, tabSegment, id), decodeSegment)
+	for _, r := range []kv.Reader{c.newer, c.From} {
+		if r != nil && !ok && err == nil {
+			seg, ok, err = getRecord(r, segmentKey(nil, tabSegment, id), decodeSegment)
+		}
+	}
 	seg.Condemned = time.Time{}
 	return seg, ok && slices.ContainsFunc(seg.Copies, func(p fsapi.Placement) bool { return p.Readable() }), err
 }

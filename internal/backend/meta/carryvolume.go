@@ -60,6 +60,7 @@ func (c Carry) clearVolume(ctx context.Context, id fsapi.VolumeID) error {
 			}
 			w.Delete(namedKey(tabVolName, rec.Name))
 			w.Delete(namedKey(tabSetting, receivingSetting(id)))
+			w.Delete(volKey(nil, tabJournalBytes, id))
 			last, err = reclaimTables(w, id, from, carryBatch)
 			return err
 		})

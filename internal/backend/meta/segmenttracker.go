@@ -63,6 +63,7 @@ func (t *SegmentTracker) NoteAll() {
 // Trackers follows the changes of a store since Open. Safe for concurrent use.
 type Trackers struct {
 	writes, markWrites, trashWrites atomic.Uint64
+	fileWrites                      atomic.Uint64
 	volumes                         sync.Map                            // *VolumeChanges by fsapi.VolumeID
 	onSegmentChange                 atomic.Pointer[func(SegmentChange)] // see Store.WatchSegments
 
@@ -84,6 +85,9 @@ func (ts *Trackers) SegmentWrites() uint64 { return ts.writes.Load() }
 
 // FragmentMarkWrites counts the transactions that have written or deleted a FragmentMark.
 func (ts *Trackers) FragmentMarkWrites() uint64 { return ts.markWrites.Load() }
+
+// FileWrites counts the transactions that have changed any volume: its files, snapshots, policies or rechecks.
+func (ts *Trackers) FileWrites() uint64 { return ts.fileWrites.Load() }
 
 // TrashWrites counts the transactions that have added, removed or resized an entry of any volume's trash.
 func (ts *Trackers) TrashWrites() uint64 { return ts.trashWrites.Load() }
@@ -138,6 +142,9 @@ func (ts *Trackers) publish(w *writeObserver) {
 	if w.marked {
 		ts.markWrites.Add(1)
 	}
+	if w.filed {
+		ts.fileWrites.Add(1)
+	}
 	if w.trashed {
 		ts.trashWrites.Add(1)
 	}
@@ -151,6 +158,7 @@ type writeObserver struct {
 	removed, surplus  bool  // see VolumeChanges
 	marked            bool  // see Trackers.FragmentMarkWrites
 	trashed           bool  // see Trackers.TrashWrites
+	filed             bool  // see Trackers.FileWrites
 	wrote             bool  // any key
 	trashBytes        int64 // of the last attempt alone; see VolumeChanges
 }
@@ -193,8 +201,12 @@ func (w *writeObserver) note(key []byte, removes bool) {
 		w.marked = w.marked || isMarkKey(key)
 	case tabTrash:
 		w.trashed = true
-	case tabDentry, tabExtent, tabRefs, tabPolicy:
+	case tabRefs:
 		w.removed = w.removed || removes
+	case tabDentry, tabExtent, tabPolicy:
+		w.removed, w.filed = w.removed || removes, true
+	case tabInode, tabXattr, tabVolume, tabRecheck:
+		w.filed = true
 	}
 }
 

@@ -144,7 +144,10 @@ func (s *Store) RecordRewind(ctx context.Context, r Rewind) error {
 			return err
 		}
 	}
-	return s.changeTimeline(ctx, kv.UpdateOptions{Sync: true}, func(_ kv.Tx, t *Timeline) {
+	return s.changeTimeline(ctx, kv.UpdateOptions{Sync: true}, func(w kv.Tx, t *Timeline) {
+		if r.Rollback || r.Hold { // the other history may have deleted their data
+			forgetCompletePoints(w)
+		}
 		t.Version++
 		t.Rewind, t.Examined = &r, nil
 		t.Starts = nil // a restore numbers the batches again

@@ -368,6 +368,8 @@ type Verdict struct {
 	If      string  `json:"if"`            // as in "this machine is lost"
 	Answer  string  `json:"answer"`        // as in "nothing is lost"
 	Why     string  `json:"why,omitempty"` // the reason, and what to do
+	// CompleteAt is set if the files come back from a tier that gets its copies later: it has all that was written before.
+	CompleteAt *time.Time `json:"complete_at,omitempty"`
 }
 
 // The kinds of a Reminder.

@@ -102,6 +102,9 @@ func (h *Metadata) flushGroup(ctx context.Context) error {
 		return err
 	}
 	h.backups.PackJournal(ctx)
+	if err := h.upkeep.Points.Advance(ctx); err != nil {
+		return err
+	}
 	err = h.backups.Flush(ctx)
 	if ctx.Err() == nil && h.backups.Copied() {
 		err = nil // 'strake status' names the drives that lack it
@@ -163,6 +166,10 @@ func (h *Metadata) GC(ctx context.Context, req api.GC) (api.GCReport, error) {
 	if len(r.Collect.Lagging) > 0 {
 		out.SkipReasons = append(out.SkipReasons,
 			"dead data stays on drives whose copy of the metadata is behind, until they catch up: 'strake status' names them")
+	}
+	if r.Collect.ForPoint > 0 {
+		out.SkipReasons = append(out.SkipReasons, fmt.Sprintf(
+			"%d dead segments belong to the last complete state of a tier, and stay until it has the newer data: see 'strake pending'", r.Collect.ForPoint))
 	}
 	if packed.Waiting > 0 {
 		out.SkipReasons = append(out.SkipReasons, fmt.Sprintf("%d frames or more stay in the journal for now: %v", packed.Waiting, packed.WaitCause))

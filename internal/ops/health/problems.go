@@ -177,7 +177,11 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 			WithAdvice("Free some space on the disk of %s, or see what is wrong with it. Strake goes on by itself then.", n.DataDir))
 	}
 	out = append(out, n.Backups.Problems(n.Backups.Status())...)
-	out = append(out, n.Maintenance.Problems(ctx)...)
+	points, err := n.Survival.Points.Status(ctx)
+	if err != nil {
+		return out, err
+	}
+	out = append(append(out, pointProblems(points)...), n.Maintenance.Problems(ctx)...)
 	if w := st.Waiting; w != nil {
 		out = append(out, problem.New("calls_waiting", problem.Warning, "",
 			"programs have been waiting for storage since %s (reads: %d, writes: %d, fsyncs: %d): %s",

@@ -10,12 +10,14 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
+	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/drive/device"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
@@ -37,6 +39,8 @@ type Survival struct {
 	Tally   *redundancy.Tally
 	Volumes *volumes.Table
 	Backups *backup.Manager
+	Points  *upkeep.PointAdvancer
+	Clock   clock.Clock
 	Members *member.Table
 	Voters  bool // the metadata is replicated among voters
 
@@ -86,6 +90,9 @@ func (n *Survival) judge(ctx context.Context, failedDrill *api.DrillResult) (*ap
 	}
 	if kit := n.Kit(ctx); kit != nil {
 		in.store.NoKit = kit.State != api.KitSaved
+	}
+	if err := in.addPoints(ctx); err != nil {
+		return nil, err
 	}
 	in.addDrives()
 	in.addMetadata(sum.Seq)

@@ -35,6 +35,8 @@ type Options struct {
 	Sync func(context.Context) error
 	// PackJournal is checkpoint.Options.PackFrames.
 	PackJournal func(context.Context)
+	// Points returns the complete points that the drives of a tier must stay able to restore. It must be fast. May be nil.
+	Points func(tier string) []meta.CompletePoint
 }
 
 // Manager keeps the copies of the metadata and the keyring up to date: on the drives, or in the
@@ -199,7 +201,7 @@ func (b *Manager) shipperOptions(drives func() []drive.Drive) checkpoint.Options
 		IsFrame: meta.IsJournalKey, PackFrames: b.o.PackJournal,
 		GroupBytes: int64(c.Group), GroupAge: c.Age, CheckpointBytes: int64(c.Checkpoint),
 		HistoryAge: c.Keep, AbandonedAge: checkpoint.DefaultAbandonedAge, Ages: b.o.Meta.Ages,
-		UnwrittenPins:   b.unwrittenPins,
+		UnwrittenPins: b.unwrittenPins, IsMark: meta.IsPointMark, Keep: b.keptStates,
 		MaxHistoryBytes: int64(c.KeepBytes), MinHistoryCheckpoints: minHistoryCheckpoints(c),
 		Capacity: b.o.Drives.LastCapacity, UnusedByPolicy: b.unusedBucket,
 		JournalBytes: func() int64 { return b.o.Space.JournalBytes(context.Background()) }, Log: b.o.Node.Log, SalvageKeys: b.salvageKeys,

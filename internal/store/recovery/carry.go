@@ -96,7 +96,12 @@ func (r *rebuild) carry(ctx context.Context, s *staged, what carrying) error {
 	if err := c.ForgetRemovedDrives(ctx); err != nil {
 		return err
 	}
-	return c.DirectoryXattrs(ctx, what.since, map[string]func(restored, present []byte) []byte{
+	return carryBucketAccess(ctx, c, what.since)
+}
+
+// carryBucketAccess gives the restored S3 buckets the access rules that they got after since.
+func carryBucketAccess(ctx context.Context, c meta.Carry, since time.Time) error {
+	return c.DirectoryXattrs(ctx, since, map[string]func(restored, present []byte) []byte{
 		vfs.BucketPolicyXattr: func(_, present []byte) []byte { return present },
 		vfs.BucketXattr:       withPresentAccess,
 	})

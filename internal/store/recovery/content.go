@@ -7,6 +7,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob/adopt"
 	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store/readonly"
@@ -45,7 +46,7 @@ func (r *rebuild) surveyContent(ctx context.Context, s *staged, reachable []driv
 	if err != nil || len(unreadable) == 0 {
 		return err
 	}
-	adoptable, err := r.adoptableChunks(ctx, s.meta, listed, found, unreadable)
+	adoptable, err := adoptableChunks(ctx, s.meta, r.Keys, listed, found, unreadable)
 	if err != nil {
 		return err
 	}
@@ -74,11 +75,11 @@ func suffice(parts adopt.Parts, seg *fsapi.Segment) bool {
 // adoptableChunks returns the chunks of m that candidates have besides their recorded segments, as after a
 // compaction that m does not know of. It includes those of an unreadable segment that opens after all: a record loses
 // the layout of its shards when all their drives are replaced.
-func (r *rebuild) adoptableChunks(
-	ctx context.Context, m *meta.Store, from readonly.Drives, candidates map[fsapi.SegmentID]adopt.Parts,
+func adoptableChunks(
+	ctx context.Context, m *meta.Store, keys *keyring.Keyring, from readonly.Drives, candidates map[fsapi.SegmentID]adopt.Parts,
 	unreadable map[fsapi.SegmentID]*FileList,
 ) (_ map[fsapi.ChunkID]bool, err error) {
-	blobs, err := from.Blobs(m, r.Keys, nil)
+	blobs, err := from.Blobs(m, keys, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -223,7 +223,7 @@ func (k *KitRecovery) TryGroup(ctx context.Context, cfg config.Config, from []st
 
 // newRun returns the rebuild of one group. It logs nothing: the log would only repeat that drives are missing.
 func (k *KitRecovery) newRun(cfg config.Config, emit func(api.FsckEvent) error) *rebuild {
-	r := &rebuild{Node: datadir.New(cfg, slog.New(slog.DiscardHandler)), emit: emit, notify: k.req.Notify, vet: k.req.Vet, finder: k.finder}
+	r := &rebuild{Node: datadir.New(cfg, slog.New(slog.DiscardHandler)), emit: emit, notify: k.req.Notify, vet: k.req.Vet, finder: k.finder, alone: true}
 	if cfg.Group != 0 {
 		r.finder = newFinder(r.FS)
 		r.finder.parent, r.finder.unowned = k.finder, true

@@ -109,7 +109,7 @@ func (r *kitRebuild) adjust(ctx context.Context, s *staged) error {
 		return err
 	}
 	s.pending.Emptied, s.pending.Spares = r.emptied, true
-	if len(r.missing) == 0 && s.end.Whole() { // an emptied drive has no other history
+	if len(r.missing)+len(s.Unfinished) == 0 && s.end.Whole() { // an emptied drive has no other history
 		s.undo = nil
 	}
 	if r.lost == 0 {

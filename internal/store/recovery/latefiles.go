@@ -171,6 +171,7 @@ func (l *lateFiles) restore(ctx context.Context, r kv.Reader, f *meta.RemainingF
 	change := func(fn func(*meta.Tx, *meta.Inode) error) error {
 		var made fsapi.Ino
 		_, err := l.meta.Update(ctx, f.Volume, kv.UpdateOptions{}, func(tx *meta.Tx) error {
+			tx.IgnoreVolumeQuota()
 			in, err := l.open(tx, r, f, ino)
 			if err != nil {
 				return err

@@ -164,6 +164,11 @@ func (r *rebuild) compareWithPresent(ctx context.Context, s *staged) error {
 	if err := r.lookAround(ctx, s.meta); err != nil {
 		return err
 	}
+	if !s.rollback && len(r.backups) == 0 {
+		if err := r.makeComplete(ctx, s); err != nil {
+			return err
+		}
+	}
 	err := r.openPresent(ctx, s.end.Stamp)
 	if ctx.Err() != nil || errors.Is(err, fsapi.NoSpace) {
 		return cmp.Or(ctx.Err(), err)
@@ -180,7 +185,7 @@ func (r *rebuild) compareWithPresent(ctx context.Context, s *staged) error {
 		if err := s.noteMissing(ctx, r.visible); err != nil {
 			return err
 		}
-		if isNewest := err == nil && s.end.Whole() && r.origin.url == "" && len(s.Missing) == 0; isNewest {
+		if isNewest := err == nil && s.end.Whole() && r.origin.url == "" && len(s.Missing)+len(s.Unfinished) == 0; isNewest {
 			return nil
 		}
 		return r.abandon(ctx, s, r.visible.drives())

@@ -22,6 +22,9 @@ type Plan struct {
 	Gap     string    `json:"gap,omitempty"`     // describes the damage at which the metadata ends
 	Missing []string  `json:"missing,omitempty"` // names of the drives that cannot be read from here
 
+	// Unfinished describes, as sentences and lists, what was changed because the drives lack the newest data.
+	Unfinished []string `json:"unfinished,omitempty"`
+
 	// Dropped are the files that were created or changed later. An undo brings them back.
 	Dropped FileList `json:"dropped,omitzero"`
 	// DroppedVolumes and DroppedSnapshots were created later. An undo brings them back.
@@ -104,7 +107,7 @@ func (p *Plan) Lines(dryRun bool) (lines []string) {
 		}
 	}
 	retained := FileList{Count: p.RetainedLost, Names: p.Retained}
-	lines = slices.Concat(lines,
+	lines = slices.Concat(lines, p.Unfinished,
 		p.DroppedVolumes.Lines("these volumes "+were+" removed:"),
 		p.DroppedSnapshots.Lines("these snapshots "+were+" removed:"),
 		p.Dropped.Lines("these files "+were+" removed, or replaced by their state at that time:"),

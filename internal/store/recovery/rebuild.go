@@ -89,6 +89,7 @@ type rebuild struct {
 	checking bool     // nothing may be written to the data directory, which may not be locked
 	inBucket bool     // the metadata that is replaced is in the configured bucket
 	searched bool     // drives were found by a search, and not named by the user or the configuration
+	alone    bool     // no other node is expected to return with its drives
 
 	serverGone bool // see RestoreRequest.ServerGone
 	withMoved  bool // see RestoreRequest.WithMoved
@@ -262,8 +263,14 @@ func (r *rebuild) adjustNewest(ctx context.Context, s *staged) error {
 	if err := s.noteMissing(ctx, r.visible); err != nil {
 		return err
 	}
+	if err := r.makeComplete(ctx, s); err != nil {
+		return err
+	}
+	for _, line := range s.Unfinished {
+		r.notify(line)
+	}
 	unnamed := slices.DeleteFunc(r.visible.drives(), func(d drive.Drive) bool { return r.finder.byID(d.Info().ID) != nil })
-	if mayLackChanges := !s.end.Whole() || len(s.Missing) > 0 || r.newestHead(ctx, unnamed).Stamp > s.end.Stamp; mayLackChanges {
+	if mayLackChanges := !s.end.Whole() || len(s.Missing)+len(s.Unfinished) > 0 || r.newestHead(ctx, unnamed).Stamp > s.end.Stamp; mayLackChanges {
 		if err := r.abandon(ctx, s, s.from); err != nil {
 			return err
 		}

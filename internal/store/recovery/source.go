@@ -16,7 +16,6 @@ import (
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
-	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
@@ -60,15 +59,15 @@ type Source struct {
 	// Truncated says why later changes may be missing from Meta; "": none are.
 	Truncated string
 
-	req     SourceRequest
-	finder  *finder
-	engine  kit.Place // the bucket or TiKV cluster with the metadata; zero: the drives have it
-	keks    []keyring.KEK
-	history drive.Drive // nil without SourceRequest.History
-	scratch readonly.Scratch
-	stamp   clock.Stamp // of the last restored batch
-	damaged []string    // the copies that the last restore could not use
-	loaded  []io.Closer // what Meta and Keys need, in the order of opening
+	req      SourceRequest
+	finder   *finder
+	engine   kit.Place // the bucket or TiKV cluster with the metadata; zero: the drives have it
+	keks     []keyring.KEK
+	history  drive.Drive // nil without SourceRequest.History
+	scratch  readonly.Scratch
+	restored readonly.Restored // from the copies on drives
+	damaged  []string          // the copies that the last restore could not use
+	loaded   []io.Closer       // what Meta and Keys need, in the order of opening
 }
 
 // OpenSource finds the drives of a store as a recovery does, and opens the keyring and the metadata of
@@ -175,7 +174,7 @@ func (s *Source) open(ctx context.Context, likely []string) error {
 	for _, rec := range s.Missing {
 		s.req.Notify("drive " + s.finder.notFound(rec))
 	}
-	return ctx.Err()
+	return cmp.Or(s.makeComplete(ctx), ctx.Err())
 }
 
 // Places returns the paths and URLs that are read.

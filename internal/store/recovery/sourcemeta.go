@@ -39,7 +39,7 @@ func (s *Source) outdated(ctx context.Context) bool {
 		return false
 	}
 	newest, err := checkpoint.NewestStamp(ctx, s.copies(), s.Keys.StoreKey())
-	return err != nil || s.Truncated != "" || newest != s.stamp
+	return err != nil || s.Truncated != "" || newest != s.restored.Stamp
 }
 
 func (s *Source) unload() error { return errors.Join(closeInReverse(&s.loaded), s.scratch.Close()) }
@@ -97,13 +97,31 @@ func (s *Source) restore(ctx context.Context) (kv.Engine, error) {
 		return nil, fsapi.Errorf(fsapi.KindOf(res.Damage),
 			"no copy of the metadata can be read (%w). Name other drives with --drive, or a metadata backup with --history", res.Damage)
 	}
-	s.stamp, s.AsOf, s.Truncated = res.Stamp, res.Stamp.Time().UTC(), ""
+	s.restored, s.AsOf, s.Truncated = res, res.Stamp.Time().UTC(), ""
 	if res.Gap != nil {
 		s.Truncated = res.Gap.String()
 	} else if res.Unlisted {
 		s.Truncated = "a drive cannot be listed"
 	}
 	return res.Engine, nil
+}
+
+// makeComplete changes the restored metadata as a recovery from the same drives would.
+func (s *Source) makeComplete(ctx context.Context) (err error) {
+	if s.inBucket() || s.history != nil {
+		return nil
+	}
+	scratch := readonly.Scratch{FS: s.scratch.FS, Dir: s.scratch.Dir + ".point", Spare: s.scratch.Spare, User: s.scratch.User, Log: s.scratch.Log}
+	c := completion{engine: s.restored.Engine, end: s.restored.Restored, logs: s.copies(), drives: s.finder.drives(), keys: s.Keys, scratch: &scratch}
+	if err := c.run(ctx); err != nil || !c.changed() {
+		return err
+	}
+	for _, line := range c.lines("connect it, or name it with --drive") {
+		s.req.Notify(line)
+	}
+	s.AsOf = cmp.Or(c.point.Time, s.AsOf)
+	s.Meta, err = meta.OpenReadOnly(ctx, s.restored.Engine, meta.Options{})
+	return err
 }
 
 // follow opens the metadata in the bucket as it is now. Its tables are fetched as they are needed.

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -92,6 +93,10 @@ type Store struct {
 	// Unsynced is set if the record of a counted copy is not durable yet. That record would be lost with
 	// DataDir, and a recovery would not find the copy.
 	Unsynced bool
+	// Points are the complete points of the tiers that get their copies later.
+	Points []Point
+	// Now is when the state was taken. Its location is that of the times in texts.
+	Now time.Time
 	// NoKit says that no up-to-date recovery kit is known to be saved.
 	NoKit bool
 	// FailedDrill is a drill that found less than the records promise, and has not passed since; nil: there is none.

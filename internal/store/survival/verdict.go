@@ -12,6 +12,7 @@ import (
 const (
 	notKnown      = "the outcome is not known now"
 	needsPassword = "the files come back only with the password"
+	lastMoments   = "only the last moments are lost"
 )
 
 // verdict evaluates one failure for the stored data, the metadata and every policy, so that an empty store gets
@@ -52,13 +53,16 @@ func (s *Store) verdict(f *Failure, cost *api.SurvivalFailure) *api.Verdict {
 	case s.Unverified.Segments > 0, s.dependsOnUnknownDisks(f):
 		return set(api.OutcomeUnknown, notKnown, cost.Why)
 	case f.Unreadable.Segments > 0:
-		set(api.OutcomePending, "only the newest files are lost", size(f.Unreadable)+" are still being copied")
+		set(api.OutcomePending, "only the newest files are lost", size(f.Unreadable)+" are still being copied"+s.describePoint(f))
 	case !cost.Survives:
-		set(api.OutcomePending, "only the last moments are lost", "the newest changes are still being copied")
+		set(api.OutcomePending, lastMoments, "the newest changes are still being copied")
 	case cost.LosesDataDir && !s.Voters && f.Kind != api.LossDisk:
 		set(api.OutcomeSafe, "nothing is lost", "the recovery kit brings the files back")
 	default:
 		set(api.OutcomeSafe, "nothing is lost", "")
+	}
+	if p, _ := s.pointAfter(f); p != nil && !p.At.IsZero() && !p.Partial {
+		v.CompleteAt = &p.At
 	}
 	if withKit := *v; s.NoKit && cost.LosesDataDir && !s.Voters {
 		with := s.reasonPrefix(f)
@@ -160,6 +164,7 @@ func worstVerdicts(failures []api.SurvivalFailure) (list []api.Verdict) {
 			}).Verdict
 			for i := range of {
 				addPendingLoss(&worst, of[i].Verdict)
+				takeEarlierPoint(&worst, of[i].Verdict)
 			}
 			list = append(list, worst)
 		}
@@ -208,8 +213,10 @@ func mergeVerdict(into *api.SurvivalFailure, group *api.Verdict, prefix string) 
 	}
 	other := *v
 	other.Outcome, other.Answer, other.Why = group.Outcome, group.Answer, prefix+group.Why
+	other.CompleteAt = group.CompleteAt
 	if severity(other.Outcome) > severity(v.Outcome) {
 		*v, other = other, *v
 	}
 	addPendingLoss(v, &other)
+	takeEarlierPoint(v, &other)
 }

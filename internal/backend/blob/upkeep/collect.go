@@ -20,6 +20,8 @@ type CollectReport struct {
 	Skipped   []SkippedItem
 	// Lagging are the drives that have kept dead segments for their copy of the metadata.
 	Lagging []fsapi.DriveID
+	// ForPoint counts the segments of Waiting that a complete point needs.
+	ForPoint int
 
 	unreadable []fsapi.Segment // dead but unreadable: to be checked by a full metadata scan
 }
@@ -35,7 +37,8 @@ func (r *CollectReport) noteHeld(ids []fsapi.DriveID) {
 // Collect deletes segments without live data in two steps (deletion fails closed, D4). First it condemns a segment whose live count
 // is zero. After Options.DeleteDelay, the segment's own directory must prove that no chunk record points into it. Collect then
 // replaces the record by a tombstone, syncs, and only then deletes the parts.
-// Without that proof the segment is kept. For drives whose copy of the metadata lags, see copylag.go.
+// Without that proof the segment is kept. For drives whose copy of the metadata lags, see copylag.go, and for tiers
+// that lag, collectpoint.go.
 //
 // o.SkipDelay skips the delay. With o.DeleteUnreadable, a full metadata scan replaces a directory that is damaged in
 // every copy, provided that all drives of the segment are readable.
@@ -58,9 +61,15 @@ func (gc *collector) collectInto(ctx context.Context, o GCOptions, r *CollectRep
 			return err
 		}
 	}
+	if err := gc.points.step(ctx); err != nil {
+		return err
+	}
 	deadAt := map[fsapi.SegmentID]uint64{}
 	var due []fsapi.Segment
 	deleteDue := func() error {
+		if err := gc.releaseFromPoints(ctx, due, o); err != nil {
+			return err
+		}
 		for _, s := range due {
 			if err := gc.verifyAndDelete(ctx, s, o, r); err != nil {
 				return err
@@ -74,13 +83,19 @@ func (gc *collector) collectInto(ctx context.Context, o GCOptions, r *CollectRep
 		if s.LiveBytes > 0 && s.Condemned.IsZero() {
 			return true
 		}
+		urgent := o.SkipDelay && (o.only == nil || o.only[s.ID])
+		if s.LiveBytes == 0 && !urgent && gc.points.awaits(&s.Segment) { // once it is condemned, it gets no more copies
+			r.Waiting++
+			r.ForPoint++
+			return true
+		}
 		var condemned bool
 		if condemned, failed = gc.condemnIfDead(ctx, s, r); !condemned {
 			return failed == nil
 		}
 		deadAt[s.ID] = gc.lag.note(s)
 		switch {
-		case o.SkipDelay && (o.only == nil || o.only[s.ID]),
+		case urgent,
 			!s.Condemned.IsZero() && gc.o.Ages().Since(s.Condemned) >= gc.o.DeleteDelay && gc.copies.mayDelete(&s.Segment):
 			if due = append(due, s.Segment); len(due) == deleteBatch {
 				failed = deleteDue()
@@ -148,11 +163,17 @@ func (gc *collector) verifyAndDelete(ctx context.Context, s fsapi.Segment, o GCO
 		r.noteHeld(held)
 		return nil
 	}
+	kept := gc.keptForPoints(&s)
+	if len(kept) == len(s.Copies) {
+		r.Waiting++
+		r.ForPoint++
+		return nil
+	}
 	reader, err := gc.o.Store.Open(ctx, &s)
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return err
-	case err != nil && !isLost(&s) && gc.copies.diskTolerance(&s) < 0: // status names the drive; its return or removal ends the wait
+	case err != nil && len(kept) > 0, err != nil && !isLost(&s) && gc.copies.diskTolerance(&s) < 0: // status names the drive; its return or removal ends the wait
 		r.Waiting++
 		return nil
 	case err != nil && (o.DeleteUnreadable || isLost(&s)) && fsapi.KindOf(err) != fsapi.NotSupported && len(gc.copies.unreadableDrives(&s)) == 0:
@@ -165,6 +186,9 @@ func (gc *collector) verifyAndDelete(ctx context.Context, s fsapi.Segment, o GCO
 	if ok, err := gc.successors.isSuperseded(ctx, &s, reader); err != nil || !ok {
 		r.Waiting++
 		return err
+	}
+	if len(kept) > 0 {
+		return gc.dropUnkeptCopies(ctx, &s, kept, r)
 	}
 	dir := reader.Directory()
 	ids := make([]fsapi.ChunkID, len(dir))

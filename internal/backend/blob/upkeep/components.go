@@ -1,11 +1,13 @@
 package upkeep
 
 import (
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
+	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/keymutex"
@@ -110,6 +112,17 @@ type scrubber struct {
 	mu        stepMutex // held for each page of a deep scrub
 }
 
+// pointKeeper knows the complete point of each tier, and what must be kept for it: see completepoint.go.
+type pointKeeper struct {
+	*sharedState
+	copies *copyManager
+	stepMu stepMutex // held to change tiers, also during I/O
+
+	mu sync.Mutex
+	// tiers is replaced, never changed in place; nil: not loaded yet. Guarded by mu.
+	tiers map[string]tierPoints
+}
+
 // collector is the garbage collector. It deletes only data that is proven dead (deletion fails closed, D4).
 type collector struct {
 	*sharedState
@@ -119,6 +132,7 @@ type collector struct {
 	mu         stepMutex // held by Sweep and Collect, and to delete an orphan
 	successors successorChecker
 	lag        lagGuard
+	points     *pointKeeper
 	queued     []meta.DroppedSegment // see deleteQueued; guarded by mu
 	lastSearch compactionSearch      // owned by sweepAndCollect
 
@@ -139,6 +153,7 @@ type reencryptor struct {
 	collector  *collector
 	mu         stepMutex                      // acquired before packer.mu and compactor.mu
 	lastCounts map[fsapi.VolumeID]keyUseCount // guarded by mu
+	unusedAt   map[keyID]kv.Seq               // a batch in which nothing uses the keys before this one; guarded by mu
 }
 
 // migrator implements the jobs that move segments to other drives or layouts.
@@ -160,6 +175,15 @@ type rechecker struct {
 	mu         stepMutex                    // held by runPass
 	failed     map[recheckID]recheckFailure // guarded by mu
 	largeTrees map[recheckID]bool           // trees that wait for a job; guarded by mu
+}
+
+// PointAdvancer begins the rounds that move the complete points. Safe for concurrent use.
+type PointAdvancer struct {
+	*sharedState
+	points    *pointKeeper
+	collector *collector
+	gather    *Gatherer
+	rechecker *rechecker
 }
 
 // healer repairs the parts in the damage register.
@@ -213,12 +237,15 @@ func newComponents(o Options) *Upkeep {
 	u.scrubber = &scrubber{sharedState: m, copies: u.copyManager, compactor: u.compactor, mu: newStepMutex()}
 	defrag := &defragmenter{sharedState: m, copies: u.copyManager, compactor: u.compactor, surveyMu: newStepMutex()}
 	u.collector = &collector{sharedState: m, copies: u.copyManager, successors: successorChecker{copies: u.copyManager}, lag: lagGuard{o: &m.o, deadAt: map[fsapi.SegmentID]uint64{}}, compactor: u.compactor, defrag: defrag, mu: newStepMutex()}
+	u.points = &pointKeeper{sharedState: m, copies: u.copyManager, stepMu: newStepMutex()}
+	u.lag.points = u.points
 	u.dueMu, u.sweepMu = newStepMutex(), newStepMutex()
-	u.reencryptor = &reencryptor{sharedState: m, copies: u.copyManager, packer: u.journalPacker, compactor: u.compactor, collector: u.collector, mu: newStepMutex(), lastCounts: map[fsapi.VolumeID]keyUseCount{}}
+	u.reencryptor = &reencryptor{sharedState: m, copies: u.copyManager, packer: u.journalPacker, compactor: u.compactor, collector: u.collector, mu: newStepMutex(), lastCounts: map[fsapi.VolumeID]keyUseCount{}, unusedAt: map[keyID]kv.Seq{}}
 	u.migrator = &migrator{sharedState: m, copies: u.copyManager, copier: u.pendingCopier, collector: u.collector}
 	u.rechecker = &rechecker{
 		sharedState: m, copier: u.pendingCopier, migrator: u.migrator, mu: newStepMutex(), failed: map[recheckID]recheckFailure{}, largeTrees: map[recheckID]bool{},
 	}
+	u.Points = &PointAdvancer{sharedState: m, points: u.points, collector: u.collector, gather: u.Uploads, rechecker: u.rechecker}
 	u.scheduler = &scheduler{sharedState: m, copier: u.pendingCopier, collector: u.collector, reencryptor: u.reencryptor, defrag: defrag, drives: w}
 	u.idle = &idleSkipper{sharedState: m, releases: map[fsapi.VolumeID]releaseRun{}}
 	u.healer = &healer{sharedState: m, copies: u.copyManager, migrator: u.migrator}

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -25,6 +26,11 @@ type MetadataCopies interface {
 	Lacks(id fsapi.DriveID, seq uint64) error
 	// Update tries to bring all copies up to date.
 	Update(ctx context.Context) error
+	// Epoch returns the epoch of the log that the drives get; 0: there is none yet.
+	Epoch() uint64
+	// Restores returns nil if a drive's copy can restore the state at a batch. It returns fsapi.NotExist if the copy lacks
+	// that state now, NotSupported if the drive takes no copy, and another error if that is not known.
+	Restores(ctx context.Context, id fsapi.DriveID, epoch uint64, seq kv.Seq) error
 }
 
 // copyUpdateTimeout bounds how long a deletion waits for the copies.
@@ -34,6 +40,7 @@ const copyUpdateTimeout = 10 * time.Second
 // updated.
 type lagGuard struct {
 	o       *Options
+	points  *pointKeeper
 	deadAt  map[fsapi.SegmentID]uint64 // for each condemned segment, a batch in which it is dead
 	dropped uint64                     // all segments without a record are dead in this batch; 0: not determined yet
 	updated atomic.Uint64              // the newest batch at the last Update, which is not repeated for older ones
@@ -92,15 +99,24 @@ func (g *lagGuard) holds(ctx context.Context, id fsapi.DriveID, seq uint64) bool
 	if copies == nil {
 		return false
 	}
+	seq = max(seq, uint64(g.points.recordedIn(id))) // an older copy names an older complete point
 	why := copies.Lacks(id, seq)
-	if why != nil && g.o.Drives.State(id).Readable() && seq > g.updated.Load() {
-		g.updated.Store(copies.LastSeq())
-		limited, cancel := context.WithTimeout(ctx, copyUpdateTimeout)
-		defer cancel()
-		_ = copies.Update(limited) // its error may concern other drives
+	if why != nil && g.o.Drives.State(id).Readable() {
+		g.update(ctx, seq)
 		why = copies.Lacks(id, seq)
 	}
 	return why != nil && (!errors.Is(why, fsapi.NoSpace) || g.backsRemoteAck(ctx, id))
+}
+
+// update tries to bring all copies up to a batch, unless that has been tried.
+func (g *lagGuard) update(ctx context.Context, seq uint64) {
+	if seq <= g.updated.Load() {
+		return
+	}
+	g.updated.Store(g.o.MetadataCopies.LastSeq())
+	limited, cancel := context.WithTimeout(ctx, copyUpdateTimeout)
+	defer cancel()
+	_ = g.o.MetadataCopies.Update(limited) // its error may concern other drives
 }
 
 // backsRemoteAck reports whether ack=remote may rely on a drive. Any other drive that is too full for its copy must give up

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 )
@@ -19,6 +20,12 @@ type laggingCopies struct {
 }
 
 func (c *laggingCopies) LastSeq() uint64 { c.last++; return c.last }
+
+func (*laggingCopies) Epoch() uint64 { return 0 }
+
+func (*laggingCopies) Restores(context.Context, fsapi.DriveID, uint64, kv.Seq) error {
+	return fsapi.NotSupported
+}
 
 func (c *laggingCopies) Update(context.Context) error {
 	c.copied = c.last

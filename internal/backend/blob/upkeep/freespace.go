@@ -172,7 +172,7 @@ func (f SpaceFreer) FreeDead(ctx context.Context, sh *Shortage) (freed bool, err
 	o, moved := GCOptions{SkipDelay: true, only: map[fsapi.SegmentID]bool{}, awaited: sh.Drives()}, int64(0)
 	collect := func() error {
 		r, err := f.gc.Collect(ctx, o)
-		freed = r.Deleted > 0
+		freed = r.Deleted > 0 || r.Bytes > 0
 		return err
 	}
 	var sparse []meta.SegmentUse

@@ -87,7 +87,7 @@ func (gc *collector) gcExceptOrphans(ctx context.Context, o GCOptions) (GCReport
 		if err != nil {
 			return r, err
 		}
-		r.Collect.Waiting, r.Collect.Skipped, r.Collect.unreadable = 0, nil, nil // the next pass finds them again
+		r.Collect.Waiting, r.Collect.ForPoint, r.Collect.Skipped, r.Collect.unreadable = 0, 0, nil, nil // the next pass finds them again
 		had := r.Collect.Deleted
 		if err := gc.collectInto(ctx, o, &r.Collect); err != nil {
 			return r, err

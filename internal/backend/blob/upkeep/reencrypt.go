@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/adopt"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
+	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -263,13 +264,32 @@ func (re *reencryptor) tryPrune(ctx context.Context, vol fsapi.VolumeID, c Reenc
 	re.lastCounts[vol] = re.lastCounts[vol].followedBy(at, re.o.Clock.Now(), changes)
 	c.Looked, c.Needed = at, use.String()
 	if use.isZero() {
-		if err := re.o.Keys.Prune(ctx, vol, c.To); err != nil {
+		if err := re.pruneAfterPoints(ctx, keyID{vol, c.To}); err != nil {
 			c.Needed = err.Error()
 		}
 	} else if use.Live > 0 || use.Journal > 0 || use.Inline > 0 {
 		c.Phase, c.Segment, c.Inline, c.Done, c.Total = PhaseJournal, fsapi.SegmentID{}, meta.InlinePosition{}, 0, 0
 	}
 	return re.saveCursor(ctx, vol, c)
+}
+
+// keyID names one version of a volume's data key.
+type keyID struct {
+	volume  fsapi.VolumeID
+	version fsapi.KeyVersion
+}
+
+// pruneAfterPoints drops the keys before key, which the present state does not use, once no complete point does either.
+func (re *reencryptor) pruneAfterPoints(ctx context.Context, key keyID) error {
+	if _, noted := re.unusedAt[key]; !noted && re.o.MetadataCopies != nil {
+		re.unusedAt[key] = kv.Seq(re.o.MetadataCopies.LastSeq())
+	}
+	if err := re.collector.passPoints(ctx, re.unusedAt[key]); err != nil {
+		delete(re.lastCounts, key.volume) // so that the next attempt does not wait for a change
+		return err
+	}
+	delete(re.unusedAt, key)
+	return re.o.Keys.Prune(ctx, key.volume, key.version)
 }
 
 // reencryptBatch re-encrypts about budget stored bytes from c and returns the new cursor, which the caller must save.

@@ -178,12 +178,17 @@ func (sc *successorChecker) needsSpace(ctx context.Context, s *fsapi.Segment, ti
 			return false
 		}
 	}
-	return sc.copies.tierWritable(tier) && slices.ContainsFunc(s.PendingCopies(), func(c fsapi.CopySpec) bool {
+	return sc.copies.lacksSpace(ctx, s, tier)
+}
+
+// lacksSpace reports whether no drive of a tier has room for a segment's pending copy.
+func (m *copyManager) lacksSpace(ctx context.Context, s *fsapi.Segment, tier string) bool {
+	return m.tierWritable(tier) && slices.ContainsFunc(s.PendingCopies(), func(c fsapi.CopySpec) bool {
 		if c.Tier != tier {
 			return false
 		}
 		size := blob.PartSize(s.Size, &fsapi.Placement{K: c.K, M: c.M}, 0)
-		_, err := sc.copies.o.Drives.Place(ctx, blob.PlacementRequest{Tier: tier, Min: c.WriteQuorum(), BytesPerDrive: size})
+		_, err := m.o.Drives.Place(ctx, blob.PlacementRequest{Tier: tier, Min: c.WriteQuorum(), BytesPerDrive: size})
 		return errors.Is(err, fsapi.NoSpace)
 	})
 }

@@ -9,14 +9,15 @@
 // cancelled. Short periodic steps are not recorded. They follow changes (segmentIndex, pendingQueue) and scan nothing,
 // so that an idle store costs the same at any size.
 //
-// Run starts ten goroutines and waits for them: two pack the journal, and one each runs periodic GC, tiering, the
-// pending queue, merges before uploads, rechecks, urgent orphan sweeps, the scheduler and the job runner. Each job has its own
-// goroutine. The queue, moves and rewrites each use up to Copiers more.
+// Run starts eleven goroutines and waits for them: two pack the journal, and one each runs periodic GC, tiering, the
+// pending queue, merges before uploads, rechecks, urgent orphan sweeps, complete points, the scheduler and the job runner. Each
+// job has its own goroutine. The queue, moves and rewrites each use up to Copiers more.
 //
 // Each component serializes its work with its mu; defragmentation uses the compactor's. The lock order is
 //
 //	reencryptor.mu, rechecker.mu, or collector.dueMu and then collector.sweepMu
 //	one other component's mu, or migrator.moveLocks of a segment
+//	pointKeeper.stepMu
 //	one segment lock (see segmentLocks), or copyManager.wantMu
 //	segmentIndex.mu or pendingQueue.syncMu
 //	leaves: limiters, pendingQueue, driveTracker, tierState, spindownBatcher, gatherSet, commitSet, job.Runner
@@ -34,6 +35,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/damage"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/clock"
@@ -112,6 +114,9 @@ type Meta interface {
 	Timeline(ctx context.Context) (meta.Timeline, error)
 	RecordExamined(ctx context.Context, version uint64, ids []fsapi.DriveID) error
 	EndUndoHold(ctx context.Context) error
+	MarkPoint(ctx context.Context) (kv.Seq, error)
+	CompletePoints(ctx context.Context, tier string) ([]meta.CompletePoint, error)
+	PutCompletePoints(ctx context.Context, tier string, list []meta.CompletePoint) (kv.Seq, error)
 	// Sync makes earlier commits durable. A blob is deleted only after the commit that released it was synced.
 	Sync(ctx context.Context) error
 }
@@ -288,6 +293,7 @@ type Upkeep struct {
 	Grace     *GraceKeeper
 	Uploads   *Gatherer
 	Space     SpaceFreer
+	Points    *PointAdvancer
 }
 
 // New returns an Upkeep. Background work starts with Run.
@@ -334,6 +340,7 @@ func (u *Upkeep) Run(ctx context.Context) {
 	wg.Go(func() { u.runQueue(ctx) })
 	wg.Go(func() { u.rechecker.runRechecks(ctx) })
 	wg.Go(func() { u.runDueSweeps(ctx) })
+	wg.Go(func() { u.Points.run(ctx) })
 	wg.Go(func() { u.runTiering(ctx) })
 	wg.Go(func() { u.runScheduler(ctx) })
 	wg.Go(func() { u.Runner.Run(ctx) })

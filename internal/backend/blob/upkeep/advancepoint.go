@@ -1,0 +1,232 @@
+package upkeep
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// This file decides when a round of completepoint.go begins, and reports the points.
+
+// roundDelay is how long a change waits for the next round at most, unless small segments wait longer to be merged.
+const roundDelay = time.Minute
+
+// run keeps the points moving until ctx ends. A store without changes writes nothing.
+func (a *PointAdvancer) run(ctx context.Context) {
+	if a.o.MetadataCopies == nil {
+		return
+	}
+	delay := max(min(a.o.GCEvery, roundDelay), a.o.UploadAge)
+	var lastErr string
+	var quiet, checked time.Time // when there last was nothing to begin, and when the last points were last found current
+	for {
+		now := a.o.Clock.Now()
+		err := a.points.step(ctx)
+		switch waiting := a.isWaiting(); {
+		case err != nil, a.o.MetadataCopies.Epoch() == 0:
+		case waiting && !isRecent(now, quiet, delay), !waiting && !isRecent(now, checked, delay):
+			err, quiet, checked = a.Advance(ctx), now, now
+		case !waiting && !a.isRunning():
+			quiet = now
+		}
+		if ctx.Err() == nil {
+			lastErr = a.logIfChanged(lastErr, err, "the complete points cannot be moved; retrying")
+		}
+		if clock.Sleep(ctx, clock.Aligned(a.o.Clock), a.o.Tick) != nil {
+			return
+		}
+	}
+}
+
+// isCurrent reports whether the newest mark of a tier has all changes.
+func (a *PointAdvancer) isCurrent(t *tierPoints) bool {
+	return t.settled && t.writes == a.o.Meta.Trackers().FileWrites()
+}
+
+// isWaiting reports whether a tier that has had a round could begin another, and has changes for it.
+func (a *PointAdvancer) isWaiting() bool {
+	for _, t := range a.points.view() {
+		if t.round == nil && len(t.points) > 0 && !a.isCurrent(&t) {
+			return true
+		}
+	}
+	return false
+}
+
+func (a *PointAdvancer) isRunning() bool {
+	for _, t := range a.points.view() {
+		if t.round != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// Advance writes back all volumes, and begins a round on each tier that has none and lacks changes. Where no data is left to
+// copy, the new point is recorded when it returns, and counts once the drives have that record.
+func (a *PointAdvancer) Advance(ctx context.Context) error {
+	if a.o.MetadataCopies == nil || a.o.MetadataCopies.Epoch() == 0 { // as in a read-only store
+		return nil
+	}
+	if err := a.points.step(ctx); err != nil {
+		return err
+	}
+	idle, err := a.idleTiers(ctx)
+	if err != nil || len(idle) == 0 {
+		return err
+	}
+	flushed, err := a.writeBack(ctx)
+	if err != nil {
+		return err
+	}
+	changed := false
+	err = a.points.change(ctx, func(tier string, t *tierPoints) error {
+		switch last := len(t.points) - 1; {
+		case !slices.Contains(idle, tier) || t.round != nil:
+		case last < 0 || !a.isCurrent(t):
+			changed = true
+		case flushed != nil && t.points[last].confirmed:
+			t.points[last].Time, t.progress = flushed.at, a.o.Clock.Now()
+		}
+		return nil
+	})
+	if err != nil || !changed {
+		return err
+	}
+	return a.begin(ctx, flushed, func(_ string, t *tierPoints) bool { return len(t.points) == 0 || !a.isCurrent(t) })
+}
+
+// Renew moves the points past the last batch, as far as that needs no data to be copied.
+func (a *PointAdvancer) Renew(ctx context.Context) error {
+	if a.o.MetadataCopies == nil {
+		return nil
+	}
+	if err := a.collector.passPoints(ctx, kv.Seq(a.o.MetadataCopies.LastSeq())); !errors.Is(err, fsapi.Busy) {
+		return err
+	}
+	return nil
+}
+
+// idleTiers returns the lagging tiers without a round. It drops the points of those that do not lag any more, and
+// each that the log has lost.
+func (a *PointAdvancer) idleTiers(ctx context.Context) (idle []string, err error) {
+	err = a.points.change(ctx, func(tier string, t *tierPoints) error {
+		lags, err := a.points.lags(ctx, tier)
+		switch {
+		case err != nil:
+			return err
+		case !lags:
+			return a.points.forget(ctx, tier, t)
+		case len(t.points) > 0 && t.points[0].confirmed && errors.Is(a.points.checkPoint(ctx, tier, &t.points[0]), fsapi.NotExist):
+			t.points, t.settled = t.points[1:], false
+		}
+		if t.round == nil {
+			idle = append(idle, tier)
+		}
+		return nil
+	})
+	return idle, err
+}
+
+// writeBack commits the dirty data of all volumes. It returns nil if some cannot be stored now: the point moves all the same,
+// but keeps its time.
+func (a *PointAdvancer) writeBack(ctx context.Context) (*writeback, error) {
+	began := a.o.Clock.Now()
+	vols, err := a.o.Meta.Volumes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	failed := false
+	for _, v := range vols {
+		failed = a.o.FlushVolume(ctx, v.ID) != nil || failed
+	}
+	if failed {
+		return nil, ctxErr(ctx)
+	}
+	return &writeback{at: began, writes: a.o.Meta.Trackers().FileWrites()}, nil
+}
+
+// begin is pointKeeper.begin, after the work that spares it copies or makes its list whole.
+func (a *PointAdvancer) begin(ctx context.Context, flushed *writeback, due func(string, *tierPoints) bool) error {
+	if _, err := a.collector.Sweep(ctx); err != nil {
+		return err
+	}
+	if list, err := a.o.Meta.Rechecks(ctx, meta.Recheck{}, 1); err == nil && len(list) > 0 {
+		_ = a.rechecker.runPass(ctx) // otherwise the point is partial
+	}
+	resume, _ := a.gather.mergeAll(ctx) // otherwise they are copied one by one
+	defer resume()
+	unlock, err := a.collector.mu.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	return a.points.begin(ctx, flushed, due)
+}
+
+// Kept returns the points that the drives of a tier must stay able to restore, oldest first. The mark of a running round has
+// epoch 0.
+func (a *PointAdvancer) Kept(tier string) (list []meta.CompletePoint) {
+	all := a.points.view()
+	if all == nil {
+		list, _ = a.o.Meta.CompletePoints(context.Background(), tier) // what cannot be read is of no use to a recovery either
+		return list
+	}
+	for _, p := range all[tier].points {
+		list = append(list, p.CompletePoint)
+	}
+	if r := all[tier].round; r != nil {
+		list = append(list, meta.CompletePoint{Seq: r.Seq})
+	}
+	return list
+}
+
+// PointStatus describes the complete point of a tier.
+type PointStatus struct {
+	Tier string
+	// At is the time up to which the tier, with the colder ones, has everything; zero: it has no complete state.
+	At time.Time
+	// Partial means that older files are still getting their copies there, so that At holds only for the others.
+	Partial bool
+	GaveUp  bool // At is zero because the tier was full
+	Stuck   bool // the point should have moved
+}
+
+// A point is stuck if nothing was copied for stuckAfter, or if it is older than staleAfter although copies are made.
+const (
+	stuckAfter = time.Hour
+	staleAfter = 24 * time.Hour
+)
+
+// Status describes the points of the lagging tiers, the hottest first. It calls no drive.
+func (a *PointAdvancer) Status(ctx context.Context) (list []PointStatus, err error) {
+	if err := a.points.step(ctx); err != nil && a.points.view() == nil {
+		return nil, err
+	}
+	rechecks, err := a.o.Meta.Rechecks(ctx, meta.Recheck{}, 1)
+	now := a.o.Clock.Now()
+	for _, tier := range laggingTiers() {
+		t := a.points.view()[tier]
+		if len(t.points) == 0 && t.round == nil && !t.gaveUp {
+			continue
+		}
+		st := PointStatus{Tier: tier, GaveUp: t.gaveUp, Partial: len(rechecks) > 0 || t.round != nil && t.round.backfills}
+		if len(t.points) > 0 && t.points[0].confirmed {
+			st.At, st.Partial = t.points[0].Time, st.Partial || t.points[0].Partial
+		}
+		patience := stuckAfter + a.o.UploadAge
+		if a.points.copies.tierSpinsDown(tier) {
+			patience += a.o.SpindownMaxDelay
+		}
+		stale := !st.At.IsZero() && !st.Partial && now.Sub(st.At) > staleAfter && now.Sub(a.started) > patience
+		st.Stuck = stale || now.Sub(t.progress) > patience
+		list = append(list, st)
+	}
+	return list, err
+}

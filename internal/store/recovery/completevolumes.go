@@ -1,0 +1,261 @@
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/checkpoint"
+	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/store/datadir"
+)
+
+// A volume without late files stays as it is. Any other goes back to the complete point as a whole, so that its files match each
+// other, and its later whole files go to lost+found. Only its late files go back if:
+//
+//   - no file of the point has changed since, so that states cannot mix;
+//   - it uses ack=remote, whose fsyncs after the point must stay where they are (D2);
+//   - files have come under retention since;
+//   - or the point lacks some of its data.
+
+// withPoint takes the late files back, given the state at c.point. It changes that engine.
+func (c *completion) withPoint(ctx context.Context, earlier kv.Engine, lacking map[fsapi.VolumeID]bool) (err error) {
+	then, err := earlier.Snapshot()
+	if err != nil {
+		return err
+	}
+	closeThen := func() {
+		if then != nil {
+			err, then = errors.Join(err, then.Close()), nil
+		}
+	}
+	defer closeThen()
+	if err := c.incomplete.Relocate(ctx, then); err != nil {
+		return err
+	}
+	if err := c.after(ctx, positionOf(c.point), func(b kv.Batch, _ bool) error { return c.incomplete.Unpack(ctx, b) }); err != nil {
+		return err
+	}
+	late, err := c.incomplete.LateFiles(ctx, then)
+	if err != nil {
+		return err
+	}
+	whole, err := c.volumesToRevert(ctx, late, then, lacking)
+	if err != nil {
+		return err
+	}
+	if err := c.revertVolumes(ctx, whole, then); err != nil {
+		return err
+	}
+	var promised []*meta.LateFile
+	for i := range late {
+		switch f := &late[i]; {
+		case whole[f.VolumeID] != "":
+		case f.RemoteAck:
+			promised = append(promised, f)
+		default:
+			if err := c.revertFile(ctx, f, then); err != nil {
+				return err
+			}
+		}
+	}
+	closeThen()
+	if err := cmp.Or(err, c.revertPromised(ctx, promised, earlier, positionOf(c.point))); err != nil {
+		return err
+	}
+	return c.release(ctx, late)
+}
+
+// withoutPoint takes back only the files with ack=remote. The other late ones stay, and are reported as lost: this is a first upload,
+// and they may have been complete at no time.
+func (c *completion) withoutPoint(ctx context.Context) error {
+	late, err := c.incomplete.LateFiles(ctx, nil)
+	if err != nil {
+		return err
+	}
+	var promised []*meta.LateFile
+	for i := range late {
+		if late[i].RemoteAck {
+			promised = append(promised, &late[i])
+		}
+	}
+	if err := c.revertPromised(ctx, promised, nil, checkpoint.Position{}); err != nil {
+		return err
+	}
+	return c.release(ctx, late)
+}
+
+func (c *completion) release(ctx context.Context, late []meta.LateFile) error {
+	for i := range late {
+		if first := i == 0 || late[i-1].VolumeID != late[i].VolumeID; first && c.changed() {
+			if err := c.incomplete.Release(ctx, late[i].VolumeID); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// volumesToRevert returns the volumes that go back as a whole, with their names.
+func (c *completion) volumesToRevert(ctx context.Context, late []meta.LateFile, then kv.Reader, lacking map[fsapi.VolumeID]bool) (map[fsapi.VolumeID]string, error) {
+	volumes := map[fsapi.VolumeID]string{}
+	for i := range late {
+		if f := &late[i]; !f.Trashed && !lacking[f.VolumeID] {
+			volumes[f.VolumeID] = f.Volume
+		}
+	}
+	if len(volumes) == 0 {
+		return volumes, nil
+	}
+	m, changed := c.incomplete.Store, map[fsapi.VolumeID]bool{}
+	err := meta.Carry{From: then, To: m}.ChangedFiles(ctx, func(v meta.Volume, _ *meta.RemainingFile) error {
+		changed[v.ID] = true
+		return nil
+	})
+	for id := range volumes {
+		remote, remoteErr := m.AcksRemote(ctx, id)
+		retained, retainedErr := c.incomplete.HasLaterRetention(ctx, id, then)
+		replica := isReplica(ctx, m, id) && meta.HasVolume(then, id) // its files must be those of a snapshot of its source
+		if err = errors.Join(err, remoteErr, retainedErr); !replica && (!changed[id] || remote || retained) {
+			delete(volumes, id)
+		}
+	}
+	return volumes, err
+}
+
+func isReplica(ctx context.Context, m *meta.Store, id fsapi.VolumeID) bool {
+	_, err := m.Setting(ctx, fmt.Sprint(replicaPrefix, id))
+	return err == nil
+}
+
+// revertVolumes takes volumes back to a state, and copies their later whole files to lost+found.
+func (c *completion) revertVolumes(ctx context.Context, volumes map[fsapi.VolumeID]string, then kv.Reader) (err error) {
+	if len(volumes) == 0 {
+		return nil
+	}
+	now, err := c.engine.Snapshot()
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, now.Close()) }()
+	for _, id := range slices.Sorted(maps.Keys(volumes)) {
+		if err := c.incomplete.RevertVolume(ctx, id, now, then); err != nil {
+			return err
+		}
+		c.report.volumes = append(c.report.volumes, volumes[id])
+	}
+	m := c.incomplete.Store
+	newest := meta.Carry{From: now, To: m}
+	if err := carryBucketAccess(ctx, newest, time.Time{}); err != nil {
+		return err
+	}
+	c.report.dir = "after-" + datadir.Timestamp(cmp.Or(c.point.Time, c.end.Stamp.Time()))
+	copies := &lateFiles{meta: m, dir: c.report.dir}
+	return newest.ChangedFiles(ctx, func(v meta.Volume, f *meta.RemainingFile) error {
+		if volumes[v.ID] == "" || isReplica(ctx, m, v.ID) {
+			return nil
+		}
+		whole, err := c.incomplete.IsWhole(ctx, now, f)
+		if err == nil && whole {
+			err = newest.Content(ctx, f)
+		}
+		if err != nil {
+			return err
+		}
+		if whole && copies.restore(ctx, now, f) == nil { // it may fail for a name that is too deep, and an undo has it
+			c.report.rescued++
+		} else {
+			c.report.dropped.add(pathOf(f), v.Name)
+		}
+		return ctx.Err()
+	})
+}
+
+// revertFile gives one late file the content that it had in a state, or removes it if it had none. It stays, and is reported as
+// lost, if it is under retention or that content is missing too.
+func (c *completion) revertFile(ctx context.Context, f *meta.LateFile, then kv.Reader) error {
+	err := meta.ErrNoEarlierFile
+	if !f.Trashed {
+		err = c.incomplete.RevertFile(ctx, f, then)
+	}
+	if err == nil {
+		c.report.reverted.addAffected(f.AffectedFile)
+	} else if errors.Is(err, meta.ErrNoEarlierFile) {
+		if err = c.incomplete.RemoveFile(ctx, f); err == nil {
+			c.report.dropped.addAffected(f.AffectedFile)
+		}
+	}
+	if errors.Is(err, fsapi.Immutable) || errors.Is(err, fsapi.Lost) {
+		return nil
+	}
+	return err
+}
+
+// revertPromised gives each late file with ack=remote its last whole state. The search begins at the newest checkpoint,
+// or at an earlier state, which may be nil, if the log is gapless from there.
+func (c *completion) revertPromised(ctx context.Context, files []*meta.LateFile, earlier kv.Engine, at checkpoint.Position) (err error) {
+	if len(files) == 0 {
+		return nil
+	}
+	checkpointed := checkpoint.Position{Epoch: c.end.Epoch, Seq: c.end.CheckpointSeq}
+	if earlier != nil {
+		reached := at.Seq
+		err := c.after(ctx, at, func(b kv.Batch, gapless bool) error {
+			if gapless {
+				reached = b.Seq
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		if at.Epoch == checkpointed.Epoch && reached >= checkpointed.Seq {
+			_, err := c.revertToLastWhole(ctx, files, earlier, at)
+			return err
+		}
+	}
+	for _, from := range []checkpoint.Position{checkpointed, at} {
+		if from.Epoch == 0 || len(files) == 0 {
+			continue
+		}
+		if earlier, err = c.load(ctx, from); err == nil && earlier != nil {
+			files, err = c.revertToLastWhole(ctx, files, earlier, from)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// revertToLastWhole replays the log into the state at a position, and returns the files that were never whole.
+func (c *completion) revertToLastWhole(ctx context.Context, files []*meta.LateFile, state kv.Engine, at checkpoint.Position) (never []*meta.LateFile, err error) {
+	search, err := c.incomplete.SearchWhole(ctx, state, files)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, search.Close()) }()
+	err = c.after(ctx, at, func(b kv.Batch, gapless bool) error {
+		if !gapless {
+			return checkpoint.ErrStop
+		}
+		return search.Apply(ctx, b)
+	})
+	for i := 0; err == nil && i < len(files); i++ {
+		found := false
+		err = search.Last(ctx, files[i], func(then kv.Reader) error {
+			found = true
+			return c.revertFile(ctx, files[i], then)
+		})
+		if !found {
+			never = append(never, files[i])
+		}
+	}
+	return never, err
+}

@@ -1,0 +1,78 @@
+package survival
+
+import (
+	"slices"
+	"time"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// Point is the last state of which a tier, together with the colder ones, has all data (D34).
+type Point struct {
+	Tier    string
+	At      time.Time // zero: there is none
+	Partial bool      // older files are still getting their copies there
+}
+
+// pointAfter returns the newest point that a recovery from a failure can restore, and the drives of its tier. It returns nil if the
+// failure spares the hottest drives, or no tier with a point.
+func (s *Store) pointAfter(f *Failure) (best *Point, on []Drive) {
+	for i := range s.Points {
+		p := &s.Points[i]
+		var own []Drive
+		spared, needed := true, false
+		for _, d := range s.Drives {
+			switch colder := fsapi.TierRank(d.Tier) - fsapi.TierRank(p.Tier); {
+			case f.takes(d.Place):
+				spared, needed = spared && colder < 0, true
+			case colder == 0:
+				own = append(own, d)
+			}
+		}
+		if spared && needed && len(own) > 0 && (best == nil || p.At.After(best.At)) {
+			best, on = p, own
+		}
+	}
+	return best, on
+}
+
+// describePoint returns a clause on the point that a failure would leave, or "".
+func (s *Store) describePoint(f *Failure) string {
+	p, on := s.pointAfter(f)
+	if p == nil {
+		return ""
+	}
+	subject := "tier " + p.Tier
+	if len(on) == 1 && on[0].Bucket && !slices.ContainsFunc(s.Drives, func(d Drive) bool { return d.Bucket && d.Name != on[0].Name }) {
+		subject = "the bucket"
+	} else if len(on) == 1 {
+		subject = "drive " + on[0].Name
+	}
+	switch {
+	case p.At.IsZero():
+		return "; " + subject + " has no complete state yet, so a file that is being changed may be lost as a whole"
+	case p.Partial:
+		return "; " + subject + " is still getting older files"
+	}
+	return "; " + subject + " has everything up to " + shortTime(p.At, s.Now)
+}
+
+// shortTime leaves out the date of today, and the seconds.
+func shortTime(t, now time.Time) string {
+	if t = t.In(now.Location()); t.Format(time.DateOnly) == now.Format(time.DateOnly) {
+		return t.Format("15:04")
+	}
+	return t.Format("2006-01-02 15:04")
+}
+
+// takeEarlierPoint makes v.CompleteAt hold for the failure of other too.
+func takeEarlierPoint(v, other *api.Verdict) {
+	switch {
+	case v.CompleteAt == nil:
+	case other.CompleteAt == nil && other.Outcome != api.OutcomeSafe && other.Answer != lastMoments && other.Answer != needsPassword:
+		v.CompleteAt = nil
+	case other.CompleteAt != nil && other.CompleteAt.Before(*v.CompleteAt):
+		v.CompleteAt = other.CompleteAt
+	}
+}

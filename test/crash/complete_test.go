@@ -1,0 +1,333 @@
+package crash
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"math/rand/v2"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs/osfstest"
+	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/store"
+	"github.com/strakefs/strake/internal/store/recovery"
+	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/test/teststore"
+	"github.com/strakefs/strake/test/workload"
+)
+
+// The tests of this file are about the complete point (D34). Upkeep does not run in them, so the NAS gets the metadata
+// at once, and data only when a test uploads it.
+
+const (
+	hotPath = teststore.DrivesDir + "/disk"
+	nasPath = teststore.DrivesDir + "/nas"
+	large   = 600_000 // too large for the journal
+)
+
+// lagRig is a store with a disk and a NAS.
+type lagRig struct {
+	*teststore.Store
+	t    *testing.T
+	ctx  context.Context
+	disk *osfstest.Mem
+	o    store.Options
+	rng  *rand.ChaCha8
+}
+
+func newLagRig(t *testing.T, tune ...func(*config.Config)) *lagRig {
+	c := teststore.Config()
+	c.Volume.Policy = "copies=hot:1,cold:1 trash=off"
+	c.Read.OutageWait, c.Tiering.UploadAge = 0, 0
+	c.Drives = []config.Drive{{Name: "disk", Path: hotPath, Tier: "hot"}, {Name: "nas", Path: nasPath, Tier: "cold"}}
+	for _, fn := range tune {
+		fn(&c)
+	}
+	r := &lagRig{t: t, ctx: t.Context(), disk: osfstest.NewMem(osfstest.MemOptions{}), o: store.Options{Config: c}, rng: rand.NewChaCha8([32]byte{})}
+	r.open()
+	return r
+}
+
+func (r *lagRig) must(err error) {
+	r.t.Helper()
+	if err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+func (r *lagRig) open() {
+	r.t.Helper()
+	s, err := openOn(r.ctx, r.disk, r.o)
+	r.must(err)
+	r.Store = s
+	r.t.Cleanup(func() { _ = s.Close(context.Background()) })
+	r.must(s.Backups.Flush(r.ctx))
+}
+
+func (r *lagRig) lookup(name string) (a fsapi.Attr, err error) {
+	a.Ino = fsapi.RootIno
+	for part := range strings.SplitSeq(name, "/") {
+		if a, err = r.Local.Lookup(r.ctx, fsapi.Root, a.Ino, part); err != nil {
+			break
+		}
+	}
+	return a, err
+}
+
+// write puts random bytes at the start of a file, which it creates if need be, and commits them.
+func (r *lagRig) write(name string, size int) []byte {
+	r.t.Helper()
+	data := make([]byte, size)
+	_, _ = r.rng.Read(data)
+	_, f, err := r.Local.Create(r.ctx, fsapi.Root, fsapi.RootIno, name, vfs.NewNode{Mode: 0o644}, vfs.OpenWrite)
+	r.must(err)
+	_, err = f.WriteAt(r.ctx, data, 0)
+	r.must(errors.Join(err, f.Close(), r.Local.FlushAll()))
+	return data
+}
+
+func (r *lagRig) pending() (ids []fsapi.SegmentID) {
+	r.must(r.Meta.Pending(r.ctx, fsapi.SegmentID{}, func(p meta.Pending) bool { ids = append(ids, p.Segment); return true }))
+	return ids
+}
+
+func (r *lagRig) upload(ids []fsapi.SegmentID) {
+	for _, id := range ids {
+		r.must(r.Upkeep.CompleteCopies(r.ctx, id))
+	}
+}
+
+// uploaded calls fn, and uploads the segments that it makes.
+func (r *lagRig) uploaded(fn func()) {
+	before := r.pending()
+	fn()
+	r.upload(slices.DeleteFunc(r.pending(), func(id fsapi.SegmentID) bool { return slices.Contains(before, id) }))
+}
+
+// advance moves the point as far as the uploads allow, and returns it.
+func (r *lagRig) advance() upkeep.PointStatus {
+	r.t.Helper()
+	r.must(r.Upkeep.Points.Advance(r.ctx))
+	r.must(r.Backups.Update(r.ctx))
+	list, err := r.Upkeep.Points.Status(r.ctx)
+	if r.must(err); len(list) != 1 {
+		r.t.Fatalf("points: %+v", list)
+	}
+	return list[0]
+}
+
+func (r *lagRig) settle() {
+	r.t.Helper()
+	r.upload(r.pending())
+	r.advance()
+	if p := r.advance(); p.At.IsZero() || p.Partial {
+		r.t.Fatalf("all is uploaded, and the point is %+v", p)
+	}
+}
+
+func (r *lagRig) gc(now bool) upkeep.CollectReport {
+	r.t.Helper()
+	r.Local.ReclaimNow()
+	_, err := r.Upkeep.Sweep(r.ctx)
+	r.must(err)
+	report, err := r.Upkeep.Collect(r.ctx, upkeep.GCOptions{SkipDelay: now})
+	r.must(err)
+	r.t.Logf("gc: %+v", report)
+	return report
+}
+
+// fire returns the store as it is recovered from the NAS alone, after that has got all metadata. It checks that nothing is lost.
+func (r *lagRig) fire() *lagRig {
+	r.t.Helper()
+	r.must(r.Backups.Update(r.ctx))
+	left := &lagRig{t: r.t, ctx: r.ctx, o: r.o, rng: r.rng, disk: r.disk.CrashClone(rand.New(rand.NewPCG(1, 1)), osfstest.CrashKeep)}
+	r.must(errors.Join(left.disk.RemoveAll(hotPath), left.disk.RemoveAll(metaDir)))
+	left.o.Config.Drives, left.o.Machine.FS = r.o.Config.Drives[1:], left.disk
+	left.o.Machine.DiskOf = path.Base
+	req := recovery.RebuildRequest{From: []string{nasPath}, Machine: left.o.Machine, ServerGone: true, Notify: func(text string) { r.t.Log(text) }}
+	r.must(recovery.Rebuild(r.ctx, teststore.Opener(left.o), left.o.Config, req, func(e api.FsckEvent) error {
+		if e.Problem != "" && !strings.HasPrefix(e.Problem, "drive disk") {
+			r.t.Errorf("the recovery reports: %+v", e)
+		}
+		return nil
+	}))
+	left.open()
+	return left
+}
+
+// has checks the content of files. nil stands for a file that must be absent.
+func (r *lagRig) has(files map[string][]byte) {
+	r.t.Helper()
+	for name, want := range files {
+		a, err := r.lookup(name)
+		if want == nil && errors.Is(err, fsapi.NotExist) {
+			continue
+		}
+		var got []byte
+		if err == nil {
+			got, err = workload.ReadAll(r.ctx, r.Local, a.Ino)
+		}
+		if err != nil || want == nil || !bytes.Equal(got, want) {
+			r.t.Errorf("%s has %d bytes that are not the %d expected: %v", name, len(got), len(want), err)
+		}
+	}
+}
+
+// rescued returns the directory with the later whole files.
+func (r *lagRig) rescued() string {
+	r.t.Helper()
+	dir, err := r.lookup("lost+found")
+	r.must(err)
+	var list []fsapi.Dirent
+	r.must(r.Meta.View(r.ctx, r.Volume, func(tx *meta.Tx) (err error) {
+		list, err = tx.ReadDir(dir.Ino, "", 2)
+		return err
+	}))
+	if len(list) != 1 {
+		r.t.Fatalf("lost+found has %v", list)
+	}
+	return "lost+found/" + list[0].Name + "/"
+}
+
+func TestVolumeGoesBackAsAWhole(t *testing.T) {
+	t.Parallel()
+	r := newLagRig(t)
+	db, log, deleted := r.write("db", large), r.write("log", 3000), r.write("deleted", large)
+	r.settle()
+	r.write("db", large)
+	laterLog := r.write("log", 3000)
+	var photo []byte
+	r.uploaded(func() { photo = r.write("photo", large) })
+	r.write("film", large)
+	r.must(r.Local.Unlink(r.ctx, fsapi.Root, fsapi.RootIno, "deleted"))
+	_, err := r.Upkeep.Pack(r.ctx) // the frames of the log leave the metadata
+	r.must(err)
+	if got := r.gc(true); got.ForPoint != 2 || got.Bytes < 2*large {
+		t.Errorf("the NAS must keep two segments, and the disk free them: %+v", got)
+	}
+	r.must(r.Backups.Renew(r.ctx)) // a checkpoint, which would replace the log of the point
+
+	left := r.fire()
+	later := left.rescued()
+	left.has(map[string][]byte{
+		"db": db, "log": log, "deleted": deleted, "photo": nil, "film": nil,
+		later + "log": laterLog, later + "photo": photo, later + "db": nil, later + "film": nil,
+	})
+
+	r.settle()
+	r.gc(true)
+	if got := r.gc(true); got.Waiting != 0 {
+		t.Errorf("the point has moved on, and dead segments stay: %+v", got)
+	}
+}
+
+func TestWholeFilesOfFirstUploadStayInPlace(t *testing.T) {
+	t.Parallel()
+	r := newLagRig(t)
+	old := r.write("old", large)
+	r.settle()
+	r.write("film", large)
+	var photo []byte
+	r.uploaded(func() { photo = r.write("photo", large) })
+	r.fire().has(map[string][]byte{"old": old, "photo": photo, "film": nil, "lost+found": nil})
+}
+
+func TestRewrittenFileDoesNotStopThePoint(t *testing.T) {
+	t.Parallel()
+	r := newLagRig(t, func(c *config.Config) { c.GC.Delay = 1 })
+	r.write("disk.img", large)
+	r.settle()
+	for range 3 {
+		marked := r.write("disk.img", large)
+		owed, before := r.pending(), r.advance()
+		for range 3 { // faster than the line
+			r.write("disk.img", large)
+			r.gc(false)
+			r.gc(false)
+		}
+		r.upload(owed[len(owed)-1:])
+		if after := r.advance(); !after.At.After(before.At) {
+			t.Fatalf("one version was uploaded, and the point has moved from %+v to %+v", before, after)
+		}
+		r.fire().has(map[string][]byte{"disk.img": marked})
+		r.settle()
+	}
+}
+
+func TestRemoteAckKeepsLastWholeContent(t *testing.T) {
+	t.Parallel()
+	r := newLagRig(t)
+	_, err := r.Meta.Update(r.ctx, r.Volume, kv.UpdateOptions{}, func(tx *meta.Tx) error { // a door would ask for a bucket
+		root, err := tx.Inode(fsapi.RootIno)
+		if err != nil {
+			return err
+		}
+		return tx.SetPolicy(root, policy.Policy{Ack: policy.AckRemote})
+	})
+	r.must(err)
+	r.write("db", large)
+	r.settle()
+	r.write("film", large) // holds the point
+	r.advance()
+	var db, log []byte
+	r.uploaded(func() { db, log = r.write("db", large), r.write("log", large) })
+	r.write("db", 2*large)
+	r.gc(true)
+	r.fire().has(map[string][]byte{"db": db, "log": log, "lost+found": nil})
+}
+
+func TestPointOutlastsRestart(t *testing.T) {
+	t.Parallel()
+	r := newLagRig(t)
+	db := r.write("db", large)
+	r.settle()
+	before := r.advance()
+	r.write("db", large)
+	r.must(r.Backups.Update(r.ctx))
+	r.disk = r.disk.CrashClone(rand.New(rand.NewPCG(1, 1)), osfstest.CrashKeep)
+	r.open()
+	r.gc(true)
+	if after := r.advance(); after.At.IsZero() || after.At.After(before.At) {
+		t.Errorf("the point was %+v, and is %+v after a restart", before, after)
+	}
+	r.fire().has(map[string][]byte{"db": db})
+}
+
+// A full NAS gives its point up only if that makes room for the next one.
+func TestFullTierGivesPointUp(t *testing.T) {
+	t.Parallel()
+	const size = 4 << 20
+	r := newLagRig(t, func(c *config.Config) { c.Drives[1].Quota, c.GC.Delay = size*3/2+2<<20, 1 })
+	old := r.write("db", size)
+	r.settle()
+	r.write("db", size)
+	r.write("film", size)
+	r.write("film2", size)
+	r.advance()
+	if err := r.Upkeep.CompleteCopies(r.ctx, r.pending()[0]); !errors.Is(err, fsapi.NoSpace) {
+		t.Fatalf("the NAS should be full: %v", err)
+	}
+	r.gc(false)
+	if r.gc(false); r.advance().GaveUp {
+		t.Fatal("the point was given up, although the films would not fit")
+	}
+	r.fire().has(map[string][]byte{"db": old})
+
+	r.must(r.Local.Unlink(r.ctx, fsapi.Root, fsapi.RootIno, "film"))
+	r.must(r.Local.Unlink(r.ctx, fsapi.Root, fsapi.RootIno, "film2"))
+	r.gc(false)
+	if p := r.advance(); !p.GaveUp || !p.At.IsZero() {
+		t.Fatalf("the old version keeps the new one out, and the point is %+v", p)
+	}
+	r.gc(false)
+	r.settle()
+}
