@@ -151,9 +151,13 @@ func (c *metaHistoryCmd) Run(g *globals) error {
 	return errors.Join(failed, g.out.value(spans, func(w io.Writer) {
 		var t [][]any
 		for _, s := range spans {
-			t = append(t, []any{s.Drive, s.From.Format(time.RFC3339Nano), s.To.Format(time.RFC3339Nano), size(s.Bytes)})
+			complete := "-"
+			if s.Complete != nil {
+				complete = s.Complete.Format(time.RFC3339)
+			}
+			t = append(t, []any{s.Drive, s.From.Format(time.RFC3339Nano), s.To.Format(time.RFC3339Nano), size(s.Bytes), complete})
 		}
-		rows(w, []any{"PLACE", "FROM", "TO", "SIZE"}, t)
+		rows(w, []any{"PLACE", "FROM", "TO", "SIZE", "COMPLETE"}, t)
 	}))
 }
 

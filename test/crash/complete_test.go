@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"path"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -21,6 +23,7 @@ import (
 	"github.com/strakefs/strake/internal/store"
 	"github.com/strakefs/strake/internal/store/recovery"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/test/harness"
 	"github.com/strakefs/strake/test/teststore"
 	"github.com/strakefs/strake/test/workload"
 )
@@ -141,7 +144,6 @@ func (r *lagRig) gc(now bool) upkeep.CollectReport {
 	r.must(err)
 	report, err := r.Upkeep.Collect(r.ctx, upkeep.GCOptions{SkipDelay: now})
 	r.must(err)
-	r.t.Logf("gc: %+v", report)
 	return report
 }
 
@@ -313,9 +315,12 @@ func TestFullTierGivesPointUp(t *testing.T) {
 	r.write("film", size)
 	r.write("film2", size)
 	r.advance()
-	if err := r.Upkeep.CompleteCopies(r.ctx, r.pending()[0]); !errors.Is(err, fsapi.NoSpace) {
-		t.Fatalf("the NAS should be full: %v", err)
-	}
+	harness.Eventually(t, "the NAS is known to be full", func() error {
+		if _, err := r.Drives.Set.Place(r.ctx, blob.PlacementRequest{Tier: "cold", Min: 1, BytesPerDrive: size}); !errors.Is(err, fsapi.NoSpace) {
+			return fmt.Errorf("placement gives %v", err)
+		}
+		return nil
+	})
 	r.gc(false)
 	if r.gc(false); r.advance().GaveUp {
 		t.Fatal("the point was given up, although the films would not fit")
@@ -324,6 +329,8 @@ func TestFullTierGivesPointUp(t *testing.T) {
 
 	r.must(r.Local.Unlink(r.ctx, fsapi.Root, fsapi.RootIno, "film"))
 	r.must(r.Local.Unlink(r.ctx, fsapi.Root, fsapi.RootIno, "film2"))
+	r.gc(false) // abandons the round
+	r.advance()
 	r.gc(false)
 	if p := r.advance(); !p.GaveUp || !p.At.IsZero() {
 		t.Fatalf("the old version keeps the new one out, and the point is %+v", p)

@@ -14,6 +14,7 @@ import (
 type Span struct {
 	Epoch    uint64
 	From, To clock.Stamp // of its first checkpoint and of its last batch
+	FromSeq  kv.Seq      // the batch of that checkpoint
 	Seq      kv.Seq      // the last batch
 	Bytes    int64       // total size of its blobs
 }
@@ -39,7 +40,7 @@ func History(ctx context.Context, d drive.Drive, storeKey []byte) ([]Span, error
 			spans[n-1].Bytes += c.sizes[id]
 			continue
 		}
-		s := Span{Epoch: id.epoch, From: b.stamp, To: b.stamp, Seq: id.last, Bytes: c.sizes[id]}
+		s := Span{Epoch: id.epoch, From: b.stamp, To: b.stamp, FromSeq: id.last, Seq: id.last, Bytes: c.sizes[id]}
 		chain, _ := chainFrom(id.last, c.groupsOf(id.epoch))
 		for _, g := range chain {
 			r, err := openBlob(ctx, d, g, storeKey)

@@ -84,12 +84,10 @@ func (gc *collector) collectInto(ctx context.Context, o GCOptions, r *CollectRep
 			return true
 		}
 		urgent := o.SkipDelay && (o.only == nil || o.only[s.ID])
-		if s.LiveBytes == 0 && !urgent && gc.points.awaits(&s.Segment) { // once it is condemned, it gets no more copies
-			r.Waiting++
-			r.ForPoint++
-			return true
+		var condemned, awaited bool
+		if awaited, failed = gc.keepForRound(ctx, s, urgent, r); awaited || failed != nil {
+			return failed == nil
 		}
-		var condemned bool
 		if condemned, failed = gc.condemnIfDead(ctx, s, r); !condemned {
 			return failed == nil
 		}

@@ -7,11 +7,37 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // A dead segment stays on a tier, and on record, until the tier's complete point has passed its death (D34). Its copies on
 // other tiers go as usual. Only lack of space makes a tier give its point up, and status then says so.
+
+// keepForRound reports whether a dead segment must not be condemned yet, since it would get no more copies. If its space is
+// needed now, or it does not fit on the tier, the round is abandoned instead. That delays the next point, and keeps the last.
+func (gc *collector) keepForRound(ctx context.Context, s meta.SegmentUse, urgent bool, r *CollectReport) (bool, error) {
+	tiers := gc.points.awaiting(&s.Segment)
+	if s.LiveBytes != 0 || len(tiers) == 0 {
+		return false, nil
+	}
+	if !urgent && slices.ContainsFunc(tiers, func(tier string) bool { return !gc.isFullFor(ctx, &s.Segment, tier) }) {
+		r.Waiting++
+		r.ForPoint++
+		return true, nil
+	}
+	return false, gc.points.change(ctx, func(tier string, t *tierPoints) error {
+		if slices.Contains(tiers, tier) {
+			t.round, t.settled = nil, false
+		}
+		return nil
+	})
+}
+
+// isFullFor reports whether a tier has no room for a segment's pinned copy. One that evicts makes room by itself.
+func (gc *collector) isFullFor(ctx context.Context, s *fsapi.Segment, tier string) bool {
+	return slices.Contains(pinnedTiers(s.Want), tier) && gc.copies.lacksSpace(ctx, s, tier)
+}
 
 // keptForPoints returns the tiers that must keep their copies of a condemned segment, one for each copy.
 func (gc *collector) keptForPoints(s *fsapi.Segment) (tiers []string) {
@@ -157,7 +183,7 @@ func (gc *collector) needsRoom(ctx context.Context, tier string, kept int64, o G
 			if err != nil || !owes(&s.Segment, tier) {
 				continue
 			}
-			if full = full || i == 0 && gc.copies.lacksSpace(ctx, &s.Segment, tier); !full {
+			if full = full || i == 0 && gc.isFullFor(ctx, &s.Segment, tier); !full {
 				return false
 			}
 			if live > 0 && i > 0 { // the space that is left nearly takes the first

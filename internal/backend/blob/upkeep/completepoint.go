@@ -348,17 +348,17 @@ func (k *pointKeeper) listOwed(ctx context.Context, tier string, r *round, dead 
 	return errors.Join(err, failed)
 }
 
-// awaits reports whether a round needs another copy of a segment.
-func (k *pointKeeper) awaits(s *fsapi.Segment) bool {
+// awaiting returns the tiers whose round needs a copy of a segment.
+func (k *pointKeeper) awaiting(s *fsapi.Segment) (tiers []string) {
 	for tier, t := range k.view() {
 		if t.round == nil || !s.Condemned.IsZero() {
 			continue
 		}
 		if _, listed := slices.BinarySearchFunc(t.round.owed, s.ID, compareIDs); listed && owes(s, tier) {
-			return true
+			tiers = append(tiers, tier)
 		}
 	}
-	return false
+	return tiers
 }
 
 // needs reports whether a tier must keep what is known to be dead only from a batch on.
