@@ -34,7 +34,7 @@ func (n *Store) newUpkeep() (*upkeep.Upkeep, error) {
 		RebalanceAfter: n.Config.Jobs.Rebalance,
 		ScrubBudget:    upkeep.ScrubBudget{Sample: n.Config.Scrub.Sample, Download: int64(n.Config.Scrub.Download), Share: n.Drives.Sharing.ScrubShare},
 		BatchBytes:     n.Config.Buffer(64<<20, 8<<20),
-		Defrag:         upkeep.Defrag{Volume: n.openVolume, BackUpMetadata: n.Backups.Update, IdleTime: orNever(n.Config.GC.DefragAfter)},
+		Defrag:         upkeep.Defrag{Volume: n.openVolume, IdleTime: orNever(n.Config.GC.DefragAfter)},
 		Copiers:        2 * segmentBuffers(&n.Config),
 		Ages:           n.Meta.Ages,
 		Clock:          n.Clock, Log: n.Log,

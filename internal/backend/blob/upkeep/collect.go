@@ -57,9 +57,6 @@ func (gc *collector) collectInto(ctx context.Context, o GCOptions, r *CollectRep
 	defer unlock()
 	if o.SkipDelay {
 		gc.lag.updated.Store(0)
-		if err := gc.defrag.backUpRecentSwaps(ctx); err != nil {
-			return err
-		}
 	}
 	if err := gc.points.step(ctx); err != nil {
 		return err

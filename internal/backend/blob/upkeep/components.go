@@ -69,8 +69,6 @@ type defragmenter struct {
 	surveyMu  stepMutex
 	lastJob   time.Time // owned by startDueDefrag
 	lastLook  markLook  // likewise
-	// swapAwaitingBackup is the time of the last extent swap, or nil if the metadata backups are known to have it.
-	swapAwaitingBackup atomic.Pointer[time.Time]
 }
 
 // Gatherer merges small new segments before they are uploaded to a bucket. Safe for concurrent use.

@@ -22,8 +22,6 @@ import (
 type Defrag struct {
 	// Volume returns an open volume, or nil. If the field is nil, nothing is defragmented.
 	Volume func(fsapi.VolumeID) Volume
-	// BackUpMetadata brings the metadata backups on the drives up to date; nil: there are none.
-	BackUpMetadata func(context.Context) error
 
 	IdleTime     time.Duration // idle time before a region is rewritten; 10 minutes; negative: only on request
 	MinDeadBytes int64         // minimum gain in bytes; 16 KiB
@@ -85,9 +83,6 @@ type defragPass struct {
 	report       DefragReport
 	headroomUsed int64            // bytes planned into defragHeadroom
 	full         map[string]error // out-of-space errors, by policy text
-
-	backupTried bool  // checkBackups has called backUpMetadata
-	backupErr   error // its result
 }
 
 var (
@@ -318,9 +313,6 @@ func (p *defragPass) processRange(ctx context.Context, r meta.Region, off int64,
 		return f.End, postponed
 	case p.dryRun:
 		return end, errDefragDue
-	}
-	if err := p.checkBackups(ctx); err != nil {
-		return end, err
 	}
 	err = p.rewriteClusters(ctx, vol, r, f, list)
 	if errors.Is(err, fsapi.NoSpace) {

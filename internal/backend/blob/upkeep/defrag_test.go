@@ -39,7 +39,6 @@ type image struct {
 	want  []byte
 
 	beforeSwap, afterSwap func()
-	shipErr               error // of bringing the copies of the metadata up to date
 }
 
 func newImage(t *testing.T, o stack.Options) *image {
@@ -49,7 +48,6 @@ func newImage(t *testing.T, o stack.Options) *image {
 	o.Policy.Compression, o.Policy.Atime = "none", policy.NoAtime
 	o.UpkeepOptions = func(o *upkeep.Options) {
 		o.BatchBytes = imageSize * 3 / 4 // chunks straddle the end of a swap
-		o.Defrag.BackUpMetadata = func(context.Context) error { return m.shipErr }
 		o.Defrag.Volume = func(fsapi.VolumeID) upkeep.Volume { return m }
 	}
 	var err error
@@ -427,31 +425,6 @@ func TestDefragPowerCut(t *testing.T) {
 		s.CheckClean(t)
 		m.ok(s.Close())
 	}
-}
-
-func TestDefragKeepsWhatCopiesOfTheMetadataNeed(t *testing.T) {
-	m := newImage(t, stack.Options{})
-	m.age(2 * imageSize / block)
-	away := fsapi.Errorf(fsapi.IO, "the drive is away")
-	m.shipErr = away
-	if r := m.defrag(); r.Bytes != 0 || !errors.Is(r.WaitCause, away) {
-		t.Errorf("while a copy lags: %+v", r)
-	}
-	m.shipErr, m.afterSwap = nil, func() { m.shipErr = away }
-	deleted := m.Upkeep.Progress().Deleted
-	for range 2 {
-		if _, err := m.Upkeep.GC(t.Context(), upkeep.GCOptions{SkipDelay: true, Defrag: true}); !errors.Is(err, away) {
-			t.Errorf("a copy lacks the swap: %v", err)
-		}
-	}
-	if p := m.Upkeep.Progress(); p.Defragged == 0 || p.Deleted != deleted {
-		t.Errorf("%d bytes defragmented, %d segments deleted", p.Defragged, p.Deleted-deleted)
-	}
-	m.shipErr = nil
-	if m.defrag(); m.stored() > imageSize*13/10 {
-		t.Errorf("%d bytes are stored of %d", m.stored(), imageSize)
-	}
-	m.reads(m.f, m.want)
 }
 
 // later is the step of Run after some time, with the job that it starts. It returns the bytes written.

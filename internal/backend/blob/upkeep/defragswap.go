@@ -44,7 +44,6 @@ func (p *defragPass) rewriteClusters(ctx context.Context, vol Volume, r meta.Reg
 	if swap.Verified, err = p.healthyDuplicates(ctx, r.Volume, st, list); err == nil {
 		called, err = p.copies.newRewriter(r.Volume, class).commitWhenRedundant(ctx, st.Segments, from, func() (err error) {
 			done, err = vol.SwapExtents(swap)
-			p.noteSwap()
 			return err
 		})
 	}
