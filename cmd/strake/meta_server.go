@@ -148,16 +148,18 @@ func (c *metaHistoryCmd) Run(g *globals) error {
 		spans = append(spans, more...)
 		return cmp.Or(ferr, derr, err)
 	})
+	stamp := func(t time.Time) string {
+		if t.IsZero() {
+			return "-"
+		}
+		return t.Format(time.RFC3339Nano)
+	}
 	return errors.Join(failed, g.out.value(spans, func(w io.Writer) {
 		var t [][]any
 		for _, s := range spans {
-			complete := "-"
-			if s.Complete != nil {
-				complete = s.Complete.Format(time.RFC3339)
-			}
-			t = append(t, []any{s.Drive, s.From.Format(time.RFC3339Nano), s.To.Format(time.RFC3339Nano), size(s.Bytes), complete})
+			t = append(t, []any{s.Drive, stamp(s.From), stamp(s.To), size(s.Bytes), stamp(s.ContentFrom), stamp(s.CompleteAt)})
 		}
-		rows(w, []any{"PLACE", "FROM", "TO", "SIZE", "COMPLETE"}, t)
+		rows(w, []any{"PLACE", "FROM", "TO", "SIZE", "CONTENT FROM", "COMPLETE AT"}, t)
 	}))
 }
 

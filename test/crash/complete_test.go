@@ -240,6 +240,8 @@ func TestWholeFilesOfFirstUploadStayInPlace(t *testing.T) {
 	r.write("film", large)
 	var photo []byte
 	r.uploaded(func() { photo = r.write("photo", large) })
+	_, err := r.Meta.CreateSnapshot(r.ctx, r.Volume, meta.Snapshot{Name: "has-the-film"})
+	r.must(err)
 	r.fire().has(map[string][]byte{"old": old, "photo": photo, "film": nil, "lost+found": nil})
 }
 

@@ -39,6 +39,10 @@ var guards = map[string][]guard{
 		{"other history", "return «gc.o.MustKeep(s)»", false, "TestOtherHistoryKeepsDeadSegments"},
 		{"lagging copy", "«gc.lag.holdsDropped(ctx, s.ID, p.Drive)»", false, "TestLaggingCopyKeepsItsSegments"},
 	},
+	"blob/upkeep/collectpoint.go": {
+		{"complete point", "c.Readable() && «gc.points.needs(c.Tier, kv.Seq(gc.lag.deathOf(s.ID)))»", false, "TestVolumeGoesBackAsAWhole"},
+		{"next complete point", "if «!urgent» && slices", false, "TestRewrittenFileDoesNotStopThePoint"},
+	},
 	"blob/upkeep/copies.go": {
 		{"moved part is read back", "if err == nil && «deletesOld» {", false, "TestMoveReadsBackFirst"},
 		{"rebuild deletes nothing", "case err == nil && «deletesOld»:", true, "TestRebuildDeletesNothing"},
@@ -96,6 +100,9 @@ var guards = map[string][]guard{
 
 // testsOf returns the package that tests the guards of a file.
 func testsOf(file string) string {
+	if file == "blob/upkeep/collectpoint.go" { // its tests recover a whole store
+		return "../../test/crash"
+	}
 	if dir := filepath.Dir(file); dir != "blob" && dir != "meta" {
 		return dir
 	}

@@ -25,6 +25,8 @@ const (
 	// CompletePointSettings begins the names of the settings that list each tier's points. The tier's name follows.
 	CompletePointSettings = "complete."
 	pointMarkSetting      = "complete-mark"
+	// ContentSinceSetting holds the time of ContentSince, as text.
+	ContentSinceSetting = CompletePointSettings + "since"
 )
 
 // MarkPoint commits an empty change, and returns its batch. The log on the drives can restore the state at that batch, which
@@ -67,4 +69,27 @@ func forgetCompletePoints(w kv.Tx) {
 	for _, tier := range fsapi.Tiers() {
 		w.Delete(namedKey(tabSetting, CompletePointSettings+tier))
 	}
+}
+
+// ContentSince returns the time from which on no state of the metadata refers to a deleted segment; zero if none was deleted,
+// or only by a release that did not record this.
+func (s *Store) ContentSince(ctx context.Context) (time.Time, error) {
+	return view(ctx, s, readContentSince)
+}
+
+func readContentSince(r kv.Reader) (since time.Time, err error) {
+	text, _, err := r.Get(namedKey(tabSetting, ContentSinceSetting))
+	if since.UnmarshalText(text) != nil {
+		return time.Time{}, err
+	}
+	return since, err
+}
+
+// noteDropped raises ContentSince for a segment that is deleted.
+func noteDropped(w kv.Tx, seg *fsapi.Segment) error {
+	since, err := readContentSince(w)
+	if err == nil && seg.Condemned.After(since) {
+		w.Put(namedKey(tabSetting, ContentSinceSetting), seg.Condemned.UTC().AppendFormat(nil, time.RFC3339Nano))
+	}
+	return err
 }

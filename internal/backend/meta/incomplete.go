@@ -120,15 +120,15 @@ func (x *Incomplete) Unpack(ctx context.Context, b kv.Batch) error {
 	return err
 }
 
-// LateFile is a file with a name, or in the trash, that has late chunks.
+// LateFile is a file with a name, in the trash or in a snapshot, that has late chunks.
 type LateFile struct {
 	AffectedFile
 	VolumeID  fsapi.VolumeID
 	RemoteAck bool // its policy has ack=remote
 }
 
-// LateFiles returns the late files, each under one of its names. It leaves out the chunks that then has too, unless that is nil:
-// going back would not make them readable.
+// LateFiles returns the late files by volume, each under one of its names, and one file of each snapshot that has any. It
+// leaves out the chunks that then has too, unless that is nil: going back would not make them readable.
 func (x *Incomplete) LateFiles(ctx context.Context, then kv.Reader) (list []LateFile, err error) {
 	s := x.Store
 	err = x.Store.engine.View(ctx, func(now kv.Reader) error {
@@ -144,7 +144,7 @@ func (x *Incomplete) LateFiles(ctx context.Context, then kv.Reader) (list []Late
 				return !old
 			}
 			search.fn = func(f AffectedFile) bool {
-				if n := len(list); n > 0 && list[n-1].VolumeID == vol.ID && list[n-1].Ino == f.Ino {
+				if n := len(list); n > 0 && list[n-1].VolumeID == vol.ID && list[n-1].Snapshot == f.Snapshot && (f.Snapshot != "" || list[n-1].Ino == f.Ino) {
 					return true
 				}
 				f.Segments = nil
@@ -156,6 +156,9 @@ func (x *Incomplete) LateFiles(ctx context.Context, then kv.Reader) (list []Late
 				return true, nil
 			}
 			err := search.searchLive(ctx)
+			if err == nil {
+				err = search.searchSnapshots(ctx)
+			}
 			return true, errors.Join(err, failed)
 		})
 	})
@@ -163,8 +166,11 @@ func (x *Incomplete) LateFiles(ctx context.Context, then kv.Reader) (list []Late
 }
 
 func acksRemote(tx *Tx, f *AffectedFile) (bool, error) {
+	if f.Trashed || f.Snapshot != "" {
+		return false, nil
+	}
 	in, err := tx.Inode(f.Ino)
-	if err != nil || f.Trashed {
+	if err != nil {
 		return false, err
 	}
 	p, err := tx.EffectivePolicy(in)
@@ -368,9 +374,17 @@ func earlierFile(old *Tx, f *LateFile) (*Inode, error) {
 	return nil, ErrNoEarlierFile
 }
 
-// RemoveFile deletes a late file under all its names, or from the trash. It returns fsapi.Immutable under retention.
+// RemoveFile deletes a late file under all its names, or from the trash, or the snapshot that it is in. It returns
+// fsapi.Immutable under retention.
 func (x *Incomplete) RemoveFile(ctx context.Context, f *LateFile) error {
 	s := x.Store
+	if f.Snapshot != "" {
+		snap, err := s.SnapshotByName(ctx, f.VolumeID, f.Snapshot)
+		if err != nil {
+			return err
+		}
+		return s.DeleteSnapshot(ctx, f.VolumeID, snap.ID)
+	}
 	var err error
 	for gone := false; err == nil && !gone; {
 		_, err = s.Update(ctx, f.VolumeID, kv.UpdateOptions{}, func(tx *Tx) error {
@@ -400,6 +414,9 @@ func (x *Incomplete) Release(ctx context.Context, vol fsapi.VolumeID) error {
 			more, err = tx.Reclaim(revertStep)
 			return err
 		})
+	}
+	for more := true; err == nil && more; {
+		more, err = s.ReclaimSnapshots(ctx, vol, revertStep)
 	}
 	for more := true; err == nil && more; {
 		_, more, err = s.SweepChunks(ctx, sweepBatch<<8)

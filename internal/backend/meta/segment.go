@@ -215,6 +215,6 @@ func (s *Store) DropSegment(ctx context.Context, id fsapi.SegmentID, chunks []fs
 		w.Delete(segmentKey(nil, tabPending, id))
 		w.Delete(segmentKey(nil, tabHeat, id))
 		w.Delete(liveKey)
-		return []SegmentChange{{Old: &SegmentState{Segment: seg}}}, nil
+		return []SegmentChange{{Old: &SegmentState{Segment: seg}}}, noteDropped(w, &seg)
 	})
 }

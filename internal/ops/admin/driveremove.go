@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
@@ -122,7 +123,7 @@ func (h *Drives) checkLoss(ctx context.Context, id fsapi.DriveID, req api.DriveR
 		return only, "", err
 	}
 	if only.Segments > 0 && !req.AcceptLoss {
-		return only, "", refusedLoss(req.Name, &only)
+		return only, "", refusedLoss(req.Name, &only, h.earlierStateAdvice(ctx, id))
 	}
 	if only.Segments > 0 || err != nil {
 		each := func(fn func(meta.SegmentUse) bool) error { return h.upkeep.EachLostWithout(ctx, id, fn) }
@@ -189,12 +190,27 @@ func (h *Drives) lastMove(ctx context.Context, id fsapi.DriveID) (last job.Job, 
 }
 
 // refusedLoss is the fsapi.Busy error for a drive whose removal would lose data.
-func refusedLoss(name string, only *api.LostFiles) error {
+func refusedLoss(name string, only *api.LostFiles, advice string) error {
 	return fsapi.Errorf(fsapi.Busy,
 		"drive %s holds the only readable copy of %d segments (%s):%s\n"+
-			"if the drive works, run %s first; if it is unreachable, bring it back; if it is dead, %s gives these files up",
+			"if the drive works, run %s first; if it is unreachable, bring it back; if it is dead, %s gives these files up%s",
 		name, only.Segments, units.FormatSize(only.Bytes), drives.FileLines(only, "strake drive only "+shell.QuoteInline(name)),
-		shell.Inline("strake drive evacuate %s", name), shell.Inline("strake drive remove %s --lose", name))
+		shell.Inline("strake drive evacuate %s", name), shell.Inline("strake drive remove %s --lose", name), advice)
+}
+
+// earlierStateAdvice returns a line on how to go back to the complete point of a colder tier than a dead drive's, or "".
+func (h *Drives) earlierStateAdvice(ctx context.Context, dead fsapi.DriveID) string {
+	points, _ := h.upkeep.Points.Status(ctx) // it is only advice
+	rank := fsapi.TierRank(h.drives.Get(dead).Tier)
+	for _, p := range points {
+		for _, d := range h.drives.List() {
+			if d.Tier == p.Tier && d.Kind != drives.KindNode && !p.At.IsZero() && fsapi.TierRank(p.Tier) > rank && !h.drives.Set.State(dead).Readable() {
+				return fmt.Sprintf("\nto keep the files as they were at %s instead, first stop the server and run %s",
+					p.At.UTC().Format(time.RFC3339), shell.Inline("strake meta restore --drive %s", d.Where))
+			}
+		}
+	}
+	return ""
 }
 
 // Leave drains or retires a drive, which starts moving its data to other drives.

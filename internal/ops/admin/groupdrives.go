@@ -364,7 +364,7 @@ func (h *AllGroups) removeDrive(ctx context.Context, req api.DriveRemove) (api.D
 			return api.Drive{}, fsapi.Errorf(fsapi.KindOf(err), "drive %s stays, as it may hold the only copy of data: %w", req.Name, err)
 		}
 		if only.Segments > 0 {
-			return api.Drive{}, refusedLoss(req.Name, &only)
+			return api.Drive{}, refusedLoss(req.Name, &only, "")
 		}
 	}
 	if rest.Asks(ctx) { // confirm now, since the further groups act first and do not ask

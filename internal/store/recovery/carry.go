@@ -29,7 +29,8 @@ var carriedSettings = []string{
 	"handed-over/",  // a volume stays read-only once another site has taken it over
 	"damaged/",      // parts that must not count as copies
 	"age-",          // the age clock, and the corrections of the date that extend locks
-	"job/",          // such as the evacuation of a drive
+	meta.ContentSinceSetting,
+	"job/", // such as the evacuation of a drive
 }
 
 // isCarried reports whether a setting keeps its present value. Metadata groups go back with the volumes that they hold.

@@ -58,7 +58,7 @@ func (r *rebuild) makeComplete(ctx context.Context, s *staged) error {
 		return err
 	}
 	if c.changed() {
-		s.Unfinished = c.lines("connect it, stop the server, and run 'strake meta restore --undo'")
+		s.Unfinished = c.lines("connect it first, or later run 'strake meta restore --undo' with the server stopped")
 		s.As = cmp.Or(c.point.Time, s.As.Add(-time.Millisecond)) // so that an undo finds something later
 	}
 	s.meta, err = meta.Open(ctx, s.engine, meta.Options{Clock: r.Clock}) // without what the other has cached
@@ -249,15 +249,16 @@ func (c *completion) after(ctx context.Context, at checkpoint.Position, apply fu
 
 // completionReport says what a completion has changed.
 type completionReport struct {
-	volumes  []string // that went back as a whole
-	rescued  int      // later files that were copied to lost+found
-	dir      string   // below lost+found
-	reverted FileList // single files that went back
-	dropped  FileList // later files, or later versions, that are left out
+	volumes   []string // that went back as a whole
+	rescued   int      // later files that were copied to lost+found
+	dir       string   // below lost+found
+	reverted  FileList // single files that went back
+	dropped   FileList // later files, or later versions, that are left out
+	snapshots FileList // later ones that are left out
 }
 
 func (c *completion) changed() bool {
-	return len(c.report.volumes) > 0 || c.report.reverted.Count+c.report.dropped.Count > 0
+	return len(c.report.volumes) > 0 || c.report.reverted.Count+c.report.dropped.Count+c.report.snapshots.Count > 0
 }
 
 // lines describes the changes. remedy says how to get the newest state if the drive with its data still exists.
@@ -275,5 +276,6 @@ func (c *completion) lines(remedy string) []string {
 	}
 	return slices.Concat(lines,
 		r.reverted.Lines("these files have their last content that is whole:"),
-		r.dropped.Lines("these later files, or their later versions, are not whole, and are left out:"))
+		r.dropped.Lines("these later files, or their later versions, are not whole, and are left out:"),
+		r.snapshots.Lines("these later snapshots are left out:"))
 }

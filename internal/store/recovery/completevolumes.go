@@ -17,7 +17,7 @@ import (
 )
 
 // A volume without late files stays as it is. Any other goes back to the complete point as a whole, so that its files match each
-// other, and its later whole files go to lost+found. Only its late files go back if:
+// other, and its later whole files go to lost+found. Only its late files go back, and the later snapshots with such files go, if:
 //
 //   - no file of the point has changed since, so that states cannot mix;
 //   - it uses ack=remote, whose fsyncs after the point must stay where they are (D2);
@@ -106,7 +106,7 @@ func (c *completion) release(ctx context.Context, late []meta.LateFile) error {
 func (c *completion) volumesToRevert(ctx context.Context, late []meta.LateFile, then kv.Reader, lacking map[fsapi.VolumeID]bool) (map[fsapi.VolumeID]string, error) {
 	volumes := map[fsapi.VolumeID]string{}
 	for i := range late {
-		if f := &late[i]; !f.Trashed && !lacking[f.VolumeID] {
+		if f := &late[i]; (isNamed(f) || isReplica(ctx, c.incomplete.Store, f.VolumeID)) && !lacking[f.VolumeID] {
 			volumes[f.VolumeID] = f.Volume
 		}
 	}
@@ -129,6 +129,8 @@ func (c *completion) volumesToRevert(ctx context.Context, late []meta.LateFile, 
 	return volumes, err
 }
 
+func isNamed(f *meta.LateFile) bool { return !f.Trashed && f.Snapshot == "" }
+
 func isReplica(ctx context.Context, m *meta.Store, id fsapi.VolumeID) bool {
 	_, err := m.Setting(ctx, fmt.Sprint(replicaPrefix, id))
 	return err == nil
@@ -145,7 +147,7 @@ func (c *completion) revertVolumes(ctx context.Context, volumes map[fsapi.Volume
 	}
 	defer func() { err = errors.Join(err, now.Close()) }()
 	for _, id := range slices.Sorted(maps.Keys(volumes)) {
-		if err := c.incomplete.RevertVolume(ctx, id, now, then); err != nil {
+		if err := c.revertVolume(ctx, id, volumes[id], now, then); err != nil {
 			return err
 		}
 		c.report.volumes = append(c.report.volumes, volumes[id])
@@ -177,17 +179,37 @@ func (c *completion) revertVolumes(ctx context.Context, volumes map[fsapi.Volume
 	})
 }
 
+// revertVolume takes one volume back, and reports its later snapshots.
+func (c *completion) revertVolume(ctx context.Context, id fsapi.VolumeID, name string, now, then kv.Reader) error {
+	had, err := c.incomplete.Store.Snapshots(ctx, id)
+	if err != nil {
+		return err
+	}
+	if err := c.incomplete.RevertVolume(ctx, id, now, then); err != nil {
+		return err
+	}
+	has, err := c.incomplete.Store.Snapshots(ctx, id)
+	for _, snap := range had {
+		if !snap.Deleting && !slices.ContainsFunc(has, func(o meta.Snapshot) bool { return o.ID == snap.ID }) {
+			c.report.snapshots.add(snap.Name, name)
+		}
+	}
+	return err
+}
+
 // revertFile gives one late file the content that it had in a state, or removes it if it had none. It stays, and is reported as
 // lost, if it is under retention or that content is missing too.
 func (c *completion) revertFile(ctx context.Context, f *meta.LateFile, then kv.Reader) error {
 	err := meta.ErrNoEarlierFile
-	if !f.Trashed {
+	if isNamed(f) {
 		err = c.incomplete.RevertFile(ctx, f, then)
 	}
 	if err == nil {
 		c.report.reverted.addAffected(f.AffectedFile)
 	} else if errors.Is(err, meta.ErrNoEarlierFile) {
-		if err = c.incomplete.RemoveFile(ctx, f); err == nil {
+		if err = c.incomplete.RemoveFile(ctx, f); err == nil && f.Snapshot != "" {
+			c.report.snapshots.add(f.Snapshot, f.Volume)
+		} else if err == nil {
 			c.report.dropped.addAffected(f.AffectedFile)
 		}
 	}

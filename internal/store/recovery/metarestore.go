@@ -375,9 +375,11 @@ type MetaSpan struct {
 	To    time.Time `json:"to"`
 	Bytes int64     `json:"bytes"`
 	Group uint32    `json:"group,omitempty"`
-	// Complete is the time in this period up to which the drive's tier has all data too. It is set only for a tier that gets
-	// its copies later than the hottest.
-	Complete *time.Time `json:"complete_at,omitempty"`
+	// ContentFrom is set if earlier states of the period refer to content that has been deleted. It may be after To.
+	ContentFrom time.Time `json:"content_from,omitzero"`
+	// CompleteAt is the time in the period up to which the drive's tier has all data without the hotter ones. It is zero for the
+	// hottest tier.
+	CompleteAt time.Time `json:"complete_at,omitzero"`
 }
 
 // MetaHistory lists the periods that the backups and drives of req can restore.
@@ -391,7 +393,7 @@ func MetaHistory(ctx context.Context, cfg config.Config, req RestoreRequest) (sp
 	if err := r.prepare(ctx, func() error { return r.openSources(ctx, req) }); err != nil {
 		return nil, err
 	}
-	points := r.recordedPoints(ctx)
+	content := r.readContentHistory(ctx)
 	for _, d := range slices.Concat(r.backups, r.finder.drives()) {
 		list, err := checkpoint.History(ctx, d, r.Keys.StoreKey())
 		if err != nil && (len(req.From)+len(req.Drives) > 0 || ctx.Err() != nil) {
@@ -403,8 +405,9 @@ func MetaHistory(ctx context.Context, cfg config.Config, req RestoreRequest) (sp
 		for _, s := range list {
 			spans = append(spans, MetaSpan{
 				Drive: filepath.ToSlash(d.Info().Where), From: s.From.Time().UTC(), To: s.To.Time().UTC(), Bytes: s.Bytes,
-				Group: cfg.Group, Complete: completeWithin(s, points[d.Info().ID]),
+				Group: cfg.Group,
 			})
+			content.describe(&spans[len(spans)-1], s, d.Info().ID)
 		}
 	}
 	for _, text := range r.skipped {

@@ -12,17 +12,22 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// recordedPoints returns the complete points that the newest metadata has for the tier of each drive. It returns none if that
-// cannot be read: the history is most needed then.
-func (r *rebuild) recordedPoints(ctx context.Context) map[fsapi.DriveID][]meta.CompletePoint {
+// contentHistory says for which states of the metadata the drives have the data.
+type contentHistory struct {
+	since  time.Time                              // see meta.Store.ContentSince
+	points map[fsapi.DriveID][]meta.CompletePoint // of each drive's tier
+}
+
+// readContentHistory reads the newest metadata. The result is empty if that fails: the history is most needed then.
+func (r *rebuild) readContentHistory(ctx context.Context) (h contentHistory) {
 	e, err := mem.Open(mem.Options{})
 	if err != nil {
-		return nil
+		return h
 	}
 	defer func() { _ = e.Close() }() // it is only in memory
 	m, err := meta.Open(ctx, e, meta.Options{})
 	if err != nil {
-		return nil
+		return h
 	}
 	_, err = checkpoint.RestoreInOnePass(ctx, r.finder.drives(), r.Keys.StoreKey(), func(b kv.Batch) error {
 		b.Ops = slices.DeleteFunc(slices.Clone(b.Ops), func(op kv.Op) bool {
@@ -31,23 +36,25 @@ func (r *rebuild) recordedPoints(ctx context.Context) map[fsapi.DriveID][]meta.C
 		return replayInto(ctx, e)(b)
 	})
 	if err != nil {
-		return nil
+		return h
 	}
-	points := map[fsapi.DriveID][]meta.CompletePoint{}
+	h.points = map[fsapi.DriveID][]meta.CompletePoint{}
+	h.since, _ = m.ContentSince(ctx)
 	recs, _ := m.Drives(ctx)
 	for _, rec := range recs {
-		points[rec.ID], _ = m.CompletePoints(ctx, rec.Tier)
+		h.points[rec.ID], _ = m.CompletePoints(ctx, rec.Tier)
 	}
-	return points
+	return h
 }
 
-// completeWithin returns the time of the newest of some points that a span can restore, or nil.
-func completeWithin(s checkpoint.Span, points []meta.CompletePoint) *time.Time {
-	for _, p := range slices.Backward(points) {
-		if p.Epoch == s.Epoch && s.FromSeq <= p.Seq && p.Seq <= s.Seq && !p.Partial && !p.Time.IsZero() {
-			at := p.Time.UTC()
-			return &at
+// describe sets the times of out, which is the span s of a drive.
+func (h *contentHistory) describe(out *MetaSpan, s checkpoint.Span, on fsapi.DriveID) {
+	if h.since.After(out.From) {
+		out.ContentFrom = h.since
+	}
+	for _, p := range h.points[on] {
+		if p.Epoch == s.Epoch && s.FromSeq <= p.Seq && p.Seq <= s.Seq && !p.Partial {
+			out.CompleteAt = p.Time.UTC()
 		}
 	}
-	return nil
 }
