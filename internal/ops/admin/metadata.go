@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/kv"
@@ -84,6 +85,9 @@ func (h *Metadata) flush(ctx context.Context) error {
 	return nil
 }
 
+// pointTimeout bounds how long a flush waits for other upkeep in order to move the complete points.
+const pointTimeout = 10 * time.Second
+
 // flushGroup is flush for this metadata group.
 func (h *Metadata) flushGroup(ctx context.Context) error {
 	h.buckets.propagate(ctx, "") // wal reports a failure
@@ -102,9 +106,9 @@ func (h *Metadata) flushGroup(ctx context.Context) error {
 		return err
 	}
 	h.backups.PackJournal(ctx)
-	if err := h.upkeep.Points.Advance(ctx); err != nil {
-		return err
-	}
+	limited, cancel := context.WithTimeout(ctx, pointTimeout)
+	defer cancel()
+	_ = h.upkeep.Points.Advance(limited) // nothing is less durable without it, and status tells the point's time
 	err = h.backups.Flush(ctx)
 	if ctx.Err() == nil && h.backups.Copied() {
 		err = nil // 'strake status' names the drives that lack it

@@ -22,18 +22,11 @@ func (a *PointAdvancer) run(ctx context.Context) {
 	if a.o.MetadataCopies == nil {
 		return
 	}
-	delay := max(min(a.o.GCEvery, roundDelay), a.o.UploadAge)
-	var lastErr string
-	var quiet, checked time.Time // when there last was nothing to begin, and when the last points were last found current
-	for {
-		now := a.o.Clock.Now()
+	var timer roundTimer
+	for lastErr := ""; ; {
 		err := a.points.step(ctx)
-		switch waiting := a.isWaiting(); {
-		case err != nil, a.o.MetadataCopies.Epoch() == 0:
-		case waiting && !isRecent(now, quiet, delay), !waiting && !isRecent(now, checked, delay):
-			err, quiet, checked = a.Advance(ctx), now, now
-		case !waiting && !a.isRunning():
-			quiet = now
+		if err == nil && a.isDue(ctx, &timer) {
+			err = a.Advance(ctx)
 		}
 		if ctx.Err() == nil {
 			lastErr = a.logIfChanged(lastErr, err, "the complete points cannot be moved; retrying")
@@ -44,28 +37,47 @@ func (a *PointAdvancer) run(ctx context.Context) {
 	}
 }
 
+// roundTimer is the state of isDue.
+type roundTimer struct {
+	advanced time.Time // when Advance was last due
+	quiet    time.Time // that, or when no tier last had a round or changes
+	writes   uint64    // meta.Trackers.FileWrites at the last call
+}
+
+// isDue reports whether to call Advance: some time after a change, at once for a tier that has just begun to lag, and now and
+// then to bring the times of the points up to date.
+func (a *PointAdvancer) isDue(ctx context.Context, timer *roundTimer) bool {
+	if a.o.MetadataCopies.Epoch() == 0 {
+		return false
+	}
+	now, delay := a.o.Clock.Now(), max(min(a.o.GCEvery, roundDelay), a.o.UploadAge)
+	writes := a.o.Meta.Trackers().FileWrites()
+	var running, waiting, first bool
+	for tier, t := range a.points.view() {
+		switch {
+		case t.round != nil:
+			running = true
+		case len(t.points) > 0:
+			waiting = waiting || !a.isCurrent(&t)
+		case writes != timer.writes && len(a.points.drivesOf(tier)) > 0 && !t.gaveUp:
+			lags, _ := a.points.lags(ctx, tier) // Advance meets the same error
+			first = first || lags
+		}
+	}
+	timer.writes = writes
+	if !waiting && !running {
+		timer.quiet = now
+	}
+	if !first && (waiting && isRecent(now, timer.quiet, delay) || !waiting && isRecent(now, timer.advanced, delay)) {
+		return false
+	}
+	timer.advanced, timer.quiet = now, now
+	return true
+}
+
 // isCurrent reports whether the newest mark of a tier has all changes.
 func (a *PointAdvancer) isCurrent(t *tierPoints) bool {
 	return t.settled && t.writes == a.o.Meta.Trackers().FileWrites()
-}
-
-// isWaiting reports whether a tier that has had a round could begin another, and has changes for it.
-func (a *PointAdvancer) isWaiting() bool {
-	for _, t := range a.points.view() {
-		if t.round == nil && len(t.points) > 0 && !a.isCurrent(&t) {
-			return true
-		}
-	}
-	return false
-}
-
-func (a *PointAdvancer) isRunning() bool {
-	for _, t := range a.points.view() {
-		if t.round != nil {
-			return true
-		}
-	}
-	return false
 }
 
 // Advance writes back all volumes, and begins a round on each tier that has none and lacks changes. Where no data is left to
@@ -204,11 +216,14 @@ const (
 	staleAfter = 24 * time.Hour
 )
 
+// statusWait bounds how long Status waits for a round that is beginning.
+const statusWait = time.Second
+
 // Status describes the points of the lagging tiers, the hottest first. It calls no drive.
 func (a *PointAdvancer) Status(ctx context.Context) (list []PointStatus, err error) {
-	if err := a.points.step(ctx); err != nil && a.points.view() == nil {
-		return nil, err
-	}
+	limited, cancel := context.WithTimeout(ctx, statusWait)
+	defer cancel()
+	_ = a.points.step(limited) // otherwise the last step's result is only a little older
 	rechecks, err := a.o.Meta.Rechecks(ctx, meta.Recheck{}, 1)
 	now := a.o.Clock.Now()
 	for _, tier := range laggingTiers() {
