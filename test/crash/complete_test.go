@@ -163,6 +163,12 @@ func (r *lagRig) fire() *lagRig {
 		return nil
 	}))
 	left.open()
+	r.must(left.Meta.Segments(r.ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
+		if s.Condemned.IsZero() && s.FindCopy(fsapi.CopySpec{Tier: "cold", Replicas: 1}) == nil {
+			r.t.Errorf("status would count this segment as lost: %+v", s)
+		}
+		return true
+	}))
 	return left
 }
 

@@ -123,7 +123,7 @@ func (h *Drives) checkLoss(ctx context.Context, id fsapi.DriveID, req api.DriveR
 		return only, "", err
 	}
 	if only.Segments > 0 && !req.AcceptLoss {
-		return only, "", refusedLoss(req.Name, &only, h.earlierStateAdvice(ctx, id))
+		return only, "", refusedLoss(req.Name, &only, h.earlierStateAdvice(id))
 	}
 	if only.Segments > 0 || err != nil {
 		each := func(fn func(meta.SegmentUse) bool) error { return h.upkeep.EachLostWithout(ctx, id, fn) }
@@ -199,15 +199,17 @@ func refusedLoss(name string, only *api.LostFiles, advice string) error {
 }
 
 // earlierStateAdvice returns a line on how to go back to the complete point of a colder tier than a dead drive's, or "".
-func (h *Drives) earlierStateAdvice(ctx context.Context, dead fsapi.DriveID) string {
-	points, _ := h.upkeep.Points.Status(ctx) // it is only advice
-	rank := fsapi.TierRank(h.drives.Get(dead).Tier)
-	for _, p := range points {
-		for _, d := range h.drives.List() {
-			if d.Tier == p.Tier && d.Kind != drives.KindNode && !p.At.IsZero() && fsapi.TierRank(p.Tier) > rank && !h.drives.Set.State(dead).Readable() {
-				return fmt.Sprintf("\nto keep the files as they were at %s instead, first stop the server and run %s",
-					p.At.UTC().Format(time.RFC3339), shell.Inline("strake meta restore --drive %s", d.Where))
-			}
+func (h *Drives) earlierStateAdvice(dead fsapi.DriveID) string {
+	if h.drives.Set.State(dead).Readable() {
+		return ""
+	}
+	for _, d := range h.drives.List() {
+		if d.Kind == drives.KindNode || fsapi.TierRank(d.Tier) <= fsapi.TierRank(h.drives.Get(dead).Tier) {
+			continue
+		}
+		if points := h.upkeep.Points.Kept(d.Tier); len(points) > 0 && !points[0].Time.IsZero() && !points[0].Partial {
+			return fmt.Sprintf("\nto keep the files as they were at %s instead, first stop the server and run %s",
+				points[0].Time.UTC().Format(time.RFC3339), shell.Inline("strake meta restore --drive %s", d.Where))
 		}
 	}
 	return ""

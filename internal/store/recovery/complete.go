@@ -39,6 +39,7 @@ type completion struct {
 	adopts bool
 
 	incomplete meta.Incomplete
+	late       map[fsapi.SegmentID]*fsapi.Segment
 	tiers      map[string]bool    // that have drives left
 	point      meta.CompletePoint // zero: there is none
 	report     completionReport
@@ -79,9 +80,19 @@ func (c *completion) run(ctx context.Context) (err error) {
 		return err
 	}
 	if earlier == nil {
-		return c.withoutPoint(ctx)
+		err = c.withoutPoint(ctx)
+	} else {
+		err = c.withPoint(ctx, earlier, lacking)
 	}
-	return c.withPoint(ctx, earlier, lacking)
+	if err != nil {
+		return err
+	}
+	for id := range c.late { // or status would count the emptied ones as lost until the first garbage collection
+		if err := c.incomplete.Store.Condemn(ctx, id); err != nil && !errors.Is(err, fsapi.Busy) {
+			return err
+		}
+	}
+	return nil
 }
 
 // findLate sets c.incomplete, and reports whether any live segment is late: unreadable, while a tier with drives left has yet to
@@ -135,7 +146,7 @@ func (c *completion) findLate(ctx context.Context, m *meta.Store) (bool, error) 
 			return false, err
 		}
 	}
-	c.incomplete = meta.Incomplete{
+	c.late, c.incomplete = late, meta.Incomplete{
 		Store: m, Readable: readable,
 		Late: func(chunk *fsapi.Chunk) bool { return late[chunk.Loc.Segment] != nil && !adoptable[chunk.ID] },
 	}
