@@ -177,28 +177,38 @@ func acksRemote(tx *Tx, f *AffectedFile) (bool, error) {
 	return p.Ack == policy.AckRemote, err
 }
 
-// Lacking returns the volumes of which an earlier state has data that it expects on the drives, and that was deleted since.
-func (x *Incomplete) Lacking(ctx context.Context, then kv.Reader, expected func(*fsapi.Segment) bool) (map[fsapi.VolumeID]bool, error) {
-	lacking := map[fsapi.VolumeID]bool{}
-	return lacking, x.Store.engine.View(ctx, func(now kv.Reader) error {
+// Shortfall is the data that an earlier state expects on the drives that are left, and that they do not have.
+type Shortfall struct {
+	Bytes int64
+	// Deleted are the volumes with such data that the newest state does not need. Going back would lose files of these.
+	Deleted map[fsapi.VolumeID]bool
+}
+
+// ShortfallOf returns what an earlier state lacks. expected reports whether a segment wants a copy on the drives that are left.
+func (x *Incomplete) ShortfallOf(ctx context.Context, then kv.Reader, expected func(*fsapi.Segment) bool) (Shortfall, error) {
+	lacks := Shortfall{Deleted: map[fsapi.VolumeID]bool{}}
+	err := x.Store.engine.View(ctx, func(now kv.Reader) error {
 		return scanAll(ctx, then, []byte{tabChunk}, func(k, v []byte) error {
-			if _, known, err := now.Get(k); err != nil || known {
+			if ok, err := x.hasChunk(now, then, k); err != nil || ok {
 				return err
 			}
 			c, err := decodeChunk(k, v)
 			if err != nil {
 				return err
 			}
-			if ok, err := x.readableAt(now, &c); err != nil || ok {
+			seg, ok, err := getRecord(then, segmentKey(nil, tabSegment, c.Loc.Segment), decodeSegment)
+			if err != nil || !ok || len(seg.Copies) == 0 || !expected(&seg) {
 				return err
 			}
-			seg, ok, err := getRecord(then, segmentKey(nil, tabSegment, c.Loc.Segment), decodeSegment)
-			if ok && len(seg.Copies) > 0 && expected(&seg) {
-				lacking[keyVolume(k)] = true
+			lacks.Bytes += int64(c.Loc.Length)
+			_, stillNeeded, err := now.Get(k)
+			if !stillNeeded {
+				lacks.Deleted[keyVolume(k)] = true
 			}
 			return err
 		})
 	})
+	return lacks, err
 }
 
 // HasVolume reports whether a state has a volume.

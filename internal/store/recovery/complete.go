@@ -169,8 +169,8 @@ func (c *completion) inUnrecorded(ctx context.Context, m *meta.Store, from reado
 	return adoptableChunks(ctx, m, c.keys, from, newer, nil)
 }
 
-// loadPoint sets c.point to the newest complete point that the drives can restore, and returns its state; nil if there is none.
-// lacking are the volumes whose data at that point has been deleted since. It is empty, unless that holds for every point.
+// loadPoint sets c.point to the newest recorded point that lacks the least data, and returns its state; nil if there is none.
+// A point of one tier may lack what only another was to get. lacking is meta.Shortfall.Deleted.
 func (c *completion) loadPoint(ctx context.Context, m *meta.Store) (state kv.Engine, lacking map[fsapi.VolumeID]bool, err error) {
 	var points []meta.CompletePoint
 	for tier, left := range c.tiers {
@@ -188,31 +188,32 @@ func (c *completion) loadPoint(ctx context.Context, m *meta.Store) (state kv.Eng
 	expected := func(s *fsapi.Segment) bool {
 		return slices.ContainsFunc(s.Want, func(w fsapi.CopySpec) bool { return !w.Evictable && c.tiers[w.Tier] })
 	}
-	for _, p := range points {
+	var best *meta.Shortfall
+	for _, p := range slices.CompactFunc(points, func(a, b meta.CompletePoint) bool { return positionOf(a) == positionOf(b) }) {
 		if state, err = c.load(ctx, positionOf(p)); err != nil {
 			return nil, nil, err
 		}
 		if state == nil {
 			continue
 		}
-		var its map[fsapi.VolumeID]bool
+		var lacks meta.Shortfall
 		err = state.View(ctx, func(then kv.Reader) (err error) {
-			its, err = c.incomplete.Lacking(ctx, then, expected)
+			lacks, err = c.incomplete.ShortfallOf(ctx, then, expected)
 			return err
 		})
-		if err != nil || len(its) == 0 {
+		if err != nil || lacks.Bytes == 0 {
 			c.point = p
 			return state, nil, err
 		}
-		if lacking == nil {
-			c.point, lacking = p, its
+		if best == nil || lacks.Bytes < best.Bytes {
+			c.point, best = p, &lacks
 		}
 	}
-	if lacking == nil {
+	if best == nil {
 		return nil, nil, nil
 	}
 	state, err = c.load(ctx, positionOf(c.point))
-	return state, lacking, err
+	return state, best.Deleted, err
 }
 
 func positionOf(p meta.CompletePoint) checkpoint.Position {

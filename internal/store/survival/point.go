@@ -30,11 +30,23 @@ func (s *Store) pointAfter(f *Failure) (best *Point, on []Drive) {
 				own = append(own, d)
 			}
 		}
-		if spared && needed && len(own) > 0 && (best == nil || p.At.After(best.At)) {
+		if spared && needed && len(own) > 0 && s.coversAll(p) && (best == nil || p.At.After(best.At)) {
 			best, on = p, own
 		}
 	}
 	return best, on
+}
+
+// coversAll reports whether a point speaks for all files that lag. It says nothing of those whose last copy is on a hotter
+// tier.
+func (s *Store) coversAll(p *Point) bool {
+	return !slices.ContainsFunc(s.Policies, func(policy Policy) bool {
+		last := -1
+		for _, c := range policy.Copies {
+			last = max(last, fsapi.TierRank(c.Tier))
+		}
+		return last < fsapi.TierRank(p.Tier) && slices.ContainsFunc(s.Points, func(o Point) bool { return fsapi.TierRank(o.Tier) == last })
+	})
 }
 
 // describePoint returns a clause on the point that a failure would leave, or "".

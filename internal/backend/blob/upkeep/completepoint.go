@@ -10,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/tolerance"
 )
 
 // A colder tier gets the metadata within seconds, but the data at the pace of its line. Its complete point is the last state
@@ -247,7 +248,7 @@ func (k *pointKeeper) continueRound(ctx context.Context, tier string, t *tierPoi
 // isBeyondRepair reports whether a segment stays unreadable even if all its drives return. Status reports its files as lost,
 // and they must not keep all others from getting a newer point.
 func (k *pointKeeper) isBeyondRepair(s *fsapi.Segment) bool {
-	return len(k.copies.unreadableDrives(s)) == 0 && !hasIntactCopy(&k.o, s)
+	return !tolerance.Readable(s.Copies, tolerance.Without(k.o.Damage.Confirmed(s.ID)...))
 }
 
 // writeback says what had reached the metadata before a mark.
