@@ -26,11 +26,12 @@ func (pi *partIO) FillCopy(ctx context.Context, seg *fsapi.Segment, spec fsapi.C
 	if len(slots) == 0 {
 		return none, nil
 	}
-	drives, err := pi.o.Drives.Place(ctx, PlacementRequest{
+	drives, placed, err := pi.placing.place(ctx, pi.o.Drives, seg.ID, PlacementRequest{
 		Tier: spec.Tier, Desired: len(slots), Min: 1, BytesPerDrive: driveBytes(spec, seg.Size), SameCopy: drivesOfCopy(c), OtherTiers: drivesOnOtherTiers(seg, c.Tier), Avoid: avoid,
 		RoundRobin: len(pi.dispatch.workersFor(ctx)) > 0, Slow: pi.o.slowDrives(""),
 	})
 	if err == nil {
+		defer placed()
 		err = pi.checkShardsCanReplace(seg, spec, c, drives)
 	}
 	if err != nil {
@@ -248,12 +249,7 @@ func writtenTo(c *fsapi.Placement, slots []int, drives []drive.Drive) []*partWri
 
 // copyImage loads and verifies the whole segment, and writes the parts from it.
 func (pi *partIO) copyImage(ctx context.Context, a *copyAttempt, seg *fsapi.Segment, c *fsapi.Placement, slots []int, drives []drive.Drive, replace bool) ([]*partWriter, error) {
-	release, err := pi.dispatch.acquireLocalSlot(ctx, pi.dispatch.copySlots)
-	if err != nil {
-		return nil, err
-	}
-	defer release()
-	img, err := pi.loadImage(ctx, a, seg)
+	img, err := pi.loadImage(ctx, a, seg, c.Tier)
 	if err != nil {
 		return nil, err
 	}
@@ -316,7 +312,7 @@ func (pi *partIO) rebuildShards(ctx context.Context, a *copyAttempt, seg *fsapi.
 	if err := a.admit(src); err != nil {
 		return nil, err
 	}
-	release, err := pi.dispatch.acquireLocalSlot(ctx, pi.dispatch.checkSlots)
+	release, err := pi.dispatch.acquireLocalSlot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -352,9 +348,9 @@ func finishAll(ctx context.Context, writers []*partWriter, commit bool) {
 // frames may still be readable.
 var ErrNoIntactCopy = errors.New("no reachable copy is intact")
 
-// loadImage reads a whole segment from the first source that verifies completely.
-func (pi *partIO) loadImage(ctx context.Context, a *copyAttempt, seg *fsapi.Segment) (*segmentImage, error) {
-	img, err := pi.newImage(ctx, seg.Size)
+// loadImage reads a whole segment from the first source that verifies completely, to write it to a tier.
+func (pi *partIO) loadImage(ctx context.Context, a *copyAttempt, seg *fsapi.Segment, tier string) (*segmentImage, error) {
+	img, err := pi.newImage(ctx, tier, seg.Size)
 	if err != nil {
 		return nil, err
 	}
@@ -459,7 +455,7 @@ func (pi *partIO) VerifyPart(ctx context.Context, seg *fsapi.Segment, c *fsapi.P
 	if pi.dispatch.delegate(ctx, seg, func(p *taskPlanner) *taskDraft { return p.planCheck(c, n) }) {
 		return nil
 	}
-	release, err := pi.dispatch.acquireLocalSlot(ctx, pi.dispatch.checkSlots)
+	release, err := pi.dispatch.acquireLocalSlot(ctx)
 	if err != nil {
 		return err
 	}
@@ -534,7 +530,7 @@ func (pi *partIO) VerifyCopy(ctx context.Context, seg *fsapi.Segment, c *fsapi.P
 
 // verifyFrames opens every frame that a copy's shards hold.
 func (pi *partIO) verifyFrames(ctx context.Context, seg *fsapi.Segment, c *fsapi.Placement) error {
-	release, err := pi.dispatch.acquireLocalSlot(ctx, pi.dispatch.checkSlots)
+	release, err := pi.dispatch.acquireLocalSlot(ctx)
 	if err != nil {
 		return err
 	}

@@ -29,9 +29,9 @@ const (
 type dispatcher struct {
 	o *Options
 
-	// Upkeep's concurrency grows with the number of nodes. These semaphores bound the work that falls back on the
-	// leader: copies, which need a segment image, and checks and rebuilds.
-	copySlots, checkSlots chan struct{}
+	// Upkeep's concurrency grows with the number of nodes. This semaphore bounds the checks and rebuilds that fall back on
+	// the leader, as imageBudget bounds its copies.
+	checkSlots chan struct{}
 
 	active            atomic.Int64 // tasks that are assigned and have not ended
 	succeeded, failed atomic.Uint64
@@ -53,7 +53,7 @@ type laneKey struct {
 
 func newDispatcher(o *Options) *dispatcher {
 	return &dispatcher{
-		o: o, copySlots: make(chan struct{}, 2*o.MaxImages), checkSlots: make(chan struct{}, 2*o.MaxImages),
+		o: o, checkSlots: make(chan struct{}, 2*o.MaxImages),
 		load:         workload{sending: map[string]int64{}, running: map[string]int64{}},
 		backoffUntil: map[nodeRoute]time.Time{}, lanes: map[laneKey]chan struct{}{},
 	}
@@ -101,12 +101,12 @@ func (disp *dispatcher) delegate(ctx context.Context, seg *fsapi.Segment, plan f
 	return err == nil
 }
 
-// acquireLocalSlot waits until the leader may do work itself. slots is copySlots or checkSlots.
-func (disp *dispatcher) acquireLocalSlot(ctx context.Context, slots chan struct{}) (release func(), err error) {
+// acquireLocalSlot waits until the leader may do a check or a rebuild itself.
+func (disp *dispatcher) acquireLocalSlot(ctx context.Context) (release func(), err error) {
 	if len(disp.workersFor(ctx)) == 0 {
 		return func() {}, nil
 	}
-	return takeToken(ctx, slots)
+	return takeToken(ctx, disp.checkSlots)
 }
 
 func takeToken(ctx context.Context, tokens chan struct{}) (release func(), err error) {

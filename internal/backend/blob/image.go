@@ -10,7 +10,6 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob/slab"
 	"github.com/strakefs/strake/internal/backend/drive"
-	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // segmentImage is a whole segment in memory, to be erasure-coded or copied. Its buffers never return to the pool while
@@ -74,14 +73,14 @@ func (si *segmentImage) free() {
 	si.onFree()
 }
 
-// newImage waits for memory for a segment of size bytes (see Options.MaxImages). A segment larger than
-// Options.SegmentBytes counts as several. The caller must free the image.
-func (pi *partIO) newImage(ctx context.Context, size int64) (*segmentImage, error) {
-	n := max(1, min(size/max(pi.o.SegmentBytes, 1), int64(pi.o.MaxImages)))
-	if err := pi.images.Acquire(ctx, n); err != nil {
-		return nil, fsapi.Wrap(fsapi.KindOf(err), err, "wait for memory")
+// newImage waits for memory for a segment of size bytes that is to be written to a tier, or "" (see Options.MaxImages). A
+// segment larger than Options.SegmentBytes counts as several. The caller must free the image.
+func (pi *partIO) newImage(ctx context.Context, tier string, size int64) (*segmentImage, error) {
+	release, err := pi.images.acquire(ctx, tier, max(1, min(size/max(pi.o.SegmentBytes, 1), int64(pi.o.MaxImages))))
+	if err != nil {
+		return nil, err
 	}
-	return &segmentImage{st: pi, onFree: func() { pi.images.Release(n) }}, nil
+	return &segmentImage{st: pi, onFree: release}, nil
 }
 
 // fill loads size bytes into the image with concurrent calls of read.

@@ -59,7 +59,7 @@ func (pi *partIO) salvage(ctx context.Context, src segmentSource, id fsapi.Segme
 	if err != nil {
 		return r.wrapError(err)
 	}
-	img, err := pi.newImage(ctx, size)
+	img, err := pi.newImage(ctx, "", size)
 	if err != nil {
 		return err
 	}

@@ -10,8 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"github.com/strakefs/strake/internal/backend/blob/cache"
 	"github.com/strakefs/strake/internal/backend/blob/chunker"
 	"github.com/strakefs/strake/internal/backend/blob/frame"
@@ -44,7 +42,7 @@ type Options struct {
 	Workers          int   // goroutines that hash, compress or seal at a time; host.Cores
 	ShardBufferBytes int64 // of segments buffered for erasure coding, beyond one block per batch; 256 MiB
 	PrefetchBytes    int64 // bytes of chunks being prefetched at one time; 32 MiB; negative: none
-	MaxImages        int   // segments in memory for copying; without a WorkerPool this bounds the repair rate; 2
+	MaxImages        int   // segments in memory for copying (see imageBudget); without a WorkerPool this bounds the repair rate; 2
 
 	ErasureBytes int64 // buffers of one call that encodes or rebuilds shards; erasure.DefaultMemory
 
@@ -163,10 +161,11 @@ type partIO struct {
 	codecs *frame.Codecs
 	pool   *slab.Pool
 	coder  *erasure.Coder
-	images *semaphore.Weighted // one token for each segment that is in memory to be copied
+	images *imageBudget
 
 	hedger   *hedger // nil in a Worker, which serves no client
 	dispatch *dispatcher
+	placing  *placements      // nil in a Worker, which chooses no drives
 	wasted   *wastedDownloads // nil in a Worker, which reads no bucket
 	// onDamage receives the damaged parts that a copy has read around. It is nil in a Worker.
 	onDamage func([]BadPart)
@@ -194,10 +193,11 @@ func New(o Options) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{
-		partIO: partIO{o: o, codecs: codecs, pool: &slab.Pool{}, coder: erasure.New(erasure.Config{Workers: o.Workers, Memory: o.ErasureBytes}), images: semaphore.NewWeighted(int64(o.MaxImages))},
+		partIO: partIO{o: o, codecs: codecs, pool: &slab.Pool{}, coder: erasure.New(erasure.Config{Workers: o.Workers, Memory: o.ErasureBytes}), images: newImageBudget(o.MaxImages)},
 		keys:   newKeyCache(o.Keys), cpu: make(chan struct{}, o.Workers), helpers: make(chan struct{}, maxHelpers),
 		hashers: make(map[fsapi.VolumeID]*hasher), cutters: make(map[cutterName]*chunker.Cutter),
 	}
+	s.placing = &placements{chosen: map[fsapi.SegmentID][]*placement{}}
 	s.ids.clock, s.ids.rand, s.ids.issuedAt = o.Clock, o.Rand, make(map[fsapi.SegmentID]time.Time)
 	s.ids.durableSeq = o.DurableSeq
 	s.journal.ids, s.journal.grew, s.dispatch = &s.ids, make(chan struct{}, 1), newDispatcher(&s.o)

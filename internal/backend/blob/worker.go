@@ -60,7 +60,7 @@ func (w *Worker) Run(ctx context.Context, e *Task, keys Keys, open func(p *Part)
 	defer w.memory.Release(need)
 	drives := newTaskDrives(e, open)
 	s := w.template
-	s.o, s.images = Options{Keys: keys, Drives: drives}, semaphore.NewWeighted(1)
+	s.o, s.images = Options{Keys: keys, Drives: drives}, newImageBudget(1)
 	s.dispatch = newDispatcher(&s.o) // has no WorkerPool, so it never delegates
 	switch err := s.runTask(drive.Background(ctx), e, drives.targets); {
 	case err == nil:

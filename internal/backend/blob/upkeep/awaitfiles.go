@@ -1,7 +1,6 @@
 package upkeep
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -10,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/clock"
@@ -231,7 +229,7 @@ func (w *fileWait) attempt(ctx context.Context, ids []fsapi.SegmentID) (tried, f
 		if failure.Load() || !q.trySyncSlot() {
 			break
 		}
-		unlock, ok := q.uploading.TryLock(id.String())
+		unlock, ok := w.tryLockUploads(id)
 		if !ok {
 			<-q.syncSlots
 			continue
@@ -274,28 +272,21 @@ func (w *fileWait) uploadSegment(ctx context.Context, id fsapi.SegmentID) bool {
 	return ignoreNotExist(err) == nil && !w.tiers.lack(&s)
 }
 
-// completeInTurn is completeCopiesExcept for the queue. It writes to buckets last, and not while AwaitFiles does: so nothing
-// is uploaded twice, and an attempt that hangs at a disk holds no fsync up.
-func (c *pendingCopier) completeInTurn(ctx context.Context, id fsapi.SegmentID, deferred func(fsapi.CopySpec, int64) bool) error {
-	var uploads []fsapi.CopySpec
-	err := c.copies.completeCopiesExcept(ctx, id, func(spec fsapi.CopySpec, size int64) bool {
-		if !isBucketTier(c.o.Drives, spec.Tier) {
-			return deferred(spec, size)
+// tryLockUploads keeps the queue from uploading a segment too. It fails if another is doing so.
+func (w *fileWait) tryLockUploads(id fsapi.SegmentID) (unlock func(), ok bool) {
+	var held []func()
+	unlock = func() {
+		for _, fn := range held {
+			fn()
 		}
-		uploads = append(uploads, spec)
-		return true
-	})
-	if len(uploads) == 0 {
-		return err
 	}
-	unlock, lockErr := c.queue.uploading.LockContext(ctx, id.String())
-	if lockErr != nil {
-		return ctxErr(ctx)
+	for _, tier := range slices.Compact(slices.Sorted(slices.Values(w.tiers))) {
+		fn, ok := w.u.filling.TryLock(fillKey(id, tier))
+		if !ok {
+			unlock()
+			return nil, false
+		}
+		held = append(held, fn)
 	}
-	defer unlock()
-	uploadErr := c.copies.completeCopiesExcept(ctx, id, func(spec fsapi.CopySpec, size int64) bool {
-		return !slices.Contains(uploads, spec) || deferred(spec, size)
-	})
-	failures := slices.DeleteFunc([]error{err, uploadErr}, func(err error) bool { return errors.Is(err, blob.ErrSlowDriveBusy) })
-	return cmp.Or(errors.Join(failures...), err, uploadErr) // a wait for a slow drive must not hide a failure
+	return unlock, true
 }

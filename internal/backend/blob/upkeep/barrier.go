@@ -145,20 +145,24 @@ func (b *Barrier) awaitQueue(ctx context.Context, retry bool) error {
 			return err.Error()
 		}
 		if n := u.queue.untried(); n > 0 {
-			return fmt.Sprintf("%d segments are waiting or being copied", n)
+			return fmt.Sprintf("%d copies are waiting or being written", n)
 		}
 		return ""
 	})
 }
 
-// untried counts the entries other than those that have failed since the last retryAll and are backing off.
+// untried counts the lanes' items other than those that have failed since the last retryAll and are backing off.
 func (q *pendingQueue) untried() (n int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for id, e := range q.entries {
-		if !q.inFlight[id] && (e.attempts == 0 || e.retries != q.retries || e.parked || q.isHeld(id)) {
-			n++
+	for i := range q.lanes {
+		l := &q.lanes[i]
+		n += len(l.inFlight)
+		for id, it := range l.items {
+			if !l.inFlight[id] && it.state != itemDelayed {
+				n++
+			}
 		}
 	}
-	return n + len(q.inFlight)
+	return n
 }

@@ -37,7 +37,8 @@ type copyManager struct {
 	gathering *gatherSet
 	rewrites  rewriteBudget
 	commits   commitSet
-	wantMu    stepMutex // held to change a segment's Want, or to copy it to a successor
+	filling   keymutex.Mutex // see fillAlone
+	wantMu    stepMutex      // held to change a segment's Want, or to copy it to a successor
 }
 
 // journalPacker moves frames from the journal into segments.

@@ -1,7 +1,6 @@
 package upkeep
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,35 +26,46 @@ import (
 // CompleteCopies writes the missing copies of a segment and, once none is missing, removes surplus ones. After an
 // error, the parts that were written remain recorded.
 func (m *copyManager) CompleteCopies(ctx context.Context, id fsapi.SegmentID) error {
-	return m.completeCopiesExcept(ctx, id, func(fsapi.CopySpec, int64) bool { return false })
-}
-
-// completeCopiesExcept is like CompleteCopies, but skips the copies for which deferred returns true.
-func (m *copyManager) completeCopiesExcept(ctx context.Context, id fsapi.SegmentID, deferred func(spec fsapi.CopySpec, size int64) bool) error {
 	seg, err := m.o.Meta.Segment(ctx, id)
 	if err != nil || !seg.Condemned.IsZero() {
 		return ignoreNotExist(err)
 	}
 	var errs []error
-	var waits error // it must not hide a failure
 	for _, spec := range seg.PendingCopies() {
-		if deferred(spec, seg.Size) {
-			continue
-		}
-		if err := m.fillCopy(ctx, &seg, spec); errors.Is(err, blob.ErrSlowDriveBusy) {
-			waits = err
-		} else if err != nil && (!spec.Evictable || seg.FindCopy(spec) != nil) { // a pinned copy makes an absent evictable one needless
+		if err := m.fillCopy(ctx, &seg, spec); err != nil && (!spec.Evictable || seg.FindCopy(spec) != nil) { // see outcomeMissed
 			errs = append(errs, err)
 		}
 	}
-	if err := cmp.Or(errors.Join(errs...), waits); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return err
-	}
-	if len(seg.PendingCopies()) > 0 {
-		return nil // a copy was deferred
 	}
 	return m.dropSurplus(ctx, id)
 }
+
+// fillAlone is fillCopy for background work. It first waits for others who write that copy, and reads the record again, so
+// that nothing is written twice. Copies to disks also wait for each other if they need a download: one is enough.
+func (m *copyManager) fillAlone(ctx context.Context, seg *fsapi.Segment, spec fsapi.CopySpec, avoid ...fsapi.DriveID) error {
+	keys := []string{fillKey(seg.ID, spec.Tier)}
+	if m.bucketTermsOf(seg).download && !isBucketTier(m.o.Drives, spec.Tier) {
+		keys = append(keys, fillKey(seg.ID, ""))
+	}
+	for _, key := range keys {
+		unlock, err := m.filling.LockContext(ctx, key)
+		if err != nil {
+			return ctxErr(ctx)
+		}
+		defer unlock()
+	}
+	now, err := m.o.Meta.Segment(ctx, seg.ID)
+	if err != nil || !now.Condemned.IsZero() || !slices.Contains(now.Want, spec) {
+		return ignoreNotExist(err)
+	}
+	*seg = now
+	return m.fillCopy(ctx, seg, spec, avoid...)
+}
+
+// fillKey is the key in copyManager.filling for a segment's copy on a tier, or with "" for its download.
+func fillKey(id fsapi.SegmentID, tier string) string { return id.String() + tier }
 
 // fillCopy writes and records the missing parts of one copy, on drives other than avoid. It updates seg.
 func (m *copyManager) fillCopy(ctx context.Context, seg *fsapi.Segment, spec fsapi.CopySpec, avoid ...fsapi.DriveID) error {
@@ -202,12 +212,12 @@ func (m *copyManager) deleteSurplus(ctx context.Context, id fsapi.SegmentID, par
 	}
 }
 
-// dropSurplus removes the parts that no wanted copy needs. All wanted copies must be complete, and the remaining parts
+// dropSurplus removes the parts that no wanted copy needs. It does nothing while a copy is pending. The remaining parts
 // of a pinned copy are verified first (deletion fails closed, D4, D5): an earlier verification does not count, since
 // the surplus may by now be the only good copy.
 func (m *copyManager) dropSurplus(ctx context.Context, id fsapi.SegmentID) error {
 	seg, err := m.o.Meta.Segment(ctx, id)
-	if err != nil || len(seg.SurplusCopies()) == 0 || !seg.Condemned.IsZero() {
+	if err != nil || len(seg.SurplusCopies()) == 0 || len(seg.PendingCopies()) > 0 || !seg.Condemned.IsZero() {
 		return ignoreNotExist(err)
 	}
 	if m.sortHealthyFirst(&seg) {

@@ -53,20 +53,17 @@ func awaitsUpload(drives Drives, s *fsapi.Segment) bool {
 }
 
 // offer holds the segment of a pending entry if it is new, small and awaits its upload, and reports whether it is held.
-// With copyFirst it first writes the copies that go to drives that are neither buckets nor asleep.
-func (g *Gatherer) offer(ctx context.Context, p meta.Pending, copyFirst bool) bool {
+// Its copies on drives that are neither buckets nor asleep are written meanwhile.
+func (g *Gatherer) offer(ctx context.Context, p meta.Pending) bool {
 	set := g.copies.gathering
+	if _, held := set.deadline(p.Segment); held {
+		return true
+	}
 	if !set.isSmall(p.Size) || p.Attempts > 0 || set.isReleased(p.Segment) {
 		return false
 	}
 	s, err := g.o.Meta.Segment(ctx, p.Segment)
 	if err != nil || p.Since.Sub(s.Created) > newSegmentAge || !awaitsUpload(g.o.Drives, &s) {
-		return false
-	}
-	waits := func(c fsapi.CopySpec, _ int64) bool {
-		return isBucketTier(g.o.Drives, c.Tier) || g.copies.tierSpinsDown(c.Tier)
-	}
-	if copyFirst && g.copies.completeCopiesExcept(ctx, s.ID, waits) != nil {
 		return false
 	}
 	dir, err := g.copies.readDirectory(ctx, s)
@@ -265,9 +262,7 @@ func (g *Gatherer) offerNewest(ctx context.Context) error {
 	}
 	recent, err := g.queue.recentPending(ctx, set.maxAge)
 	for _, p := range recent {
-		if _, held := set.deadline(p.Segment); !held {
-			g.offer(ctx, p, false)
-		}
+		g.offer(ctx, p)
 	}
 	return err
 }

@@ -1,7 +1,6 @@
 package upkeep
 
 import (
-	"container/heap"
 	"sync"
 	"time"
 
@@ -9,11 +8,11 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/keymutex"
 )
 
-// pendingQueue mirrors the table of pending copies, at about 100 bytes for each entry, and decides which is next. Its work
-// for one entry does not depend on the number of others. Safe for concurrent use.
+// pendingQueue mirrors the table of pending copies, at about 100 bytes for each entry and as much for each of its missing
+// copies, and decides which is next in each lane. Its work for one entry hardly depends on the number of others.
+// Safe for concurrent use.
 type pendingQueue struct {
 	kick     chan struct{} // wakes runQueue
 	freed    chan struct{} // tells runQueue that an attempt has succeeded
@@ -22,20 +21,12 @@ type pendingQueue struct {
 	syncMu   stepMutex // held to read changed entries from the table
 	maxFresh int
 
-	uploading keymutex.Mutex // by segment, while it is written to a bucket
-	syncSlots chan struct{}  // bounds the uploads that AwaitFiles makes beside those of the queue
+	syncSlots chan struct{} // bounds the uploads that AwaitFiles makes beside those of the queue
 
 	mu sync.Mutex
-	// All below is guarded by mu. An entry is in flight, noted in tracker, or in one of ready, delayed, held and parked.
-	// Those four may also name entries that have left them.
-	entries  map[fsapi.SegmentID]queueEntry
-	inFlight map[fsapi.SegmentID]bool
-	ready    [2][]fsapi.SegmentID     // due, in order: [0] fresh, [1] the others
-	turn     int                      // counts the entries taken from ready
-	delayed  retryHeap                // after a failure
-	held     map[fsapi.SegmentID]bool // due, but waiting for a batch
-	parked   []fsapi.SegmentID        // due, but waiting for their turn at a slow drive, in order
-	retries  uint32                   // calls of RetryNow
+	// All below is guarded by mu.
+	entries map[fsapi.SegmentID]queueEntry
+	lanes   [laneCount]lane
 
 	backlog       Backlog
 	fresh         int  // entries
@@ -52,12 +43,9 @@ type queueEntry struct {
 	since, next int64 // Unix nanoseconds
 	volume      fsapi.VolumeID
 	attempts    int32
-	retries     uint32 // pendingQueue.retries at its last attempt; if that has grown, it is due despite its backoff
 	// fresh means that the segment has lacked copies since it was written, and not since a change of policy or drives.
 	fresh       bool
 	needsBucket bool // see awaitedTiers
-	ready       bool // it is in pendingQueue.ready
-	parked      bool // it is in pendingQueue.parked
 }
 
 // pending returns the entry without its error.
@@ -66,26 +54,49 @@ func (e queueEntry) pending(id fsapi.SegmentID) meta.Pending {
 }
 
 func newQueue(copies *copyManager) *pendingQueue {
-	return &pendingQueue{
+	q := &pendingQueue{
 		kick: make(chan struct{}, 1), freed: make(chan struct{}, 1), copies: copies, tracker: copies.o.Meta.Trackers().TrackPending(), syncMu: newStepMutex(), maxFresh: maxFresh,
-		syncSlots: make(chan struct{}, copies.o.Copiers),
-		entries:   map[fsapi.SegmentID]queueEntry{}, inFlight: map[fsapi.SegmentID]bool{}, held: map[fsapi.SegmentID]bool{},
+		syncSlots: make(chan struct{}, copies.o.Copiers), entries: map[fsapi.SegmentID]queueEntry{},
 	}
+	for i := range q.lanes {
+		q.lanes[i].inFlight = map[fsapi.SegmentID]bool{}
+		q.lanes[i].clear()
+	}
+	return q
 }
 
-// put adds or replaces an entry. failure is the error of its last attempt.
-func (q *pendingQueue) put(id fsapi.SegmentID, e queueEntry, failure string) {
+// put adds or replaces an entry, which has work in lanes. failure is the error of its last attempt.
+func (q *pendingQueue) put(id fsapi.SegmentID, e queueEntry, lanes laneSet, failure string) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if old, ok := q.entries[id]; ok {
-		e.retries, e.ready, e.parked = old.retries, old.ready, old.parked
+	old, known := q.entries[id]
+	if known {
 		q.count(old, -1)
 	}
 	if q.count(e, 1); e.attempts > 0 {
 		q.backlog.Err = failure
 	}
 	q.entries[id] = e
-	q.makeReady(id)
+	changed := known && e.attempts == 0 && (old.attempts > 0 || e.next != old.next) // the segment's record
+	for i := range q.lanes {
+		l := &q.lanes[i]
+		if !lanes[i] {
+			delete(l.items, id)
+			continue
+		}
+		var only laneSet
+		only[i] = true
+		it := l.items[id]
+		switch it.fresh = e.fresh; {
+		case changed:
+			it.next, it.attempts = 0, 0
+		case !known && e.attempts > 0 && lanes == only: // the table does not say which of several lanes has failed
+			it.next, it.attempts = e.next, e.attempts
+		}
+		if l.items[id] = it; !l.inFlight[id] && (it.state == itemIdle || it.state == itemDelayed && changed) {
+			l.schedule(id, it)
+		}
+	}
 }
 
 func (q *pendingQueue) remove(id fsapi.SegmentID) {
@@ -97,7 +108,14 @@ func (q *pendingQueue) remove(id fsapi.SegmentID) {
 	}
 	q.count(e, -1)
 	if delete(q.entries, id); len(q.entries) == 0 { // maps do not shrink
-		q.entries, q.ready, q.delayed, q.parked = map[fsapi.SegmentID]queueEntry{}, [2][]fsapi.SegmentID{}, nil, nil
+		q.entries = map[fsapi.SegmentID]queueEntry{}
+	}
+	for i := range q.lanes {
+		if l := &q.lanes[i]; len(q.entries) == 0 {
+			l.clear()
+		} else {
+			delete(l.items, id)
+		}
 	}
 }
 
@@ -132,11 +150,14 @@ func (q *pendingQueue) summary() Backlog {
 	return q.backlog
 }
 
-func (q *pendingQueue) has(id fsapi.SegmentID) bool {
+// lanesWith returns the lanes that have work on a segment; none if it is not pending.
+func (q *pendingQueue) lanesWith(id fsapi.SegmentID) (set laneSet) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	_, ok := q.entries[id]
-	return ok
+	for i := range q.lanes {
+		_, set[i] = q.lanes[i].items[id]
+	}
+	return set
 }
 
 // freshShare returns the fresh entries as a fraction of the number at which writers block.
@@ -155,120 +176,77 @@ func (q *pendingQueue) admitRewrite() error {
 	return postponedError{fsapi.Errorf(fsapi.Busy, "too many copies of new segments are pending: 'strake pending' lists them")}
 }
 
-// isHeld reports whether a pending segment only waits for a batch.
-func (q *pendingQueue) isHeld(id fsapi.SegmentID) bool {
-	_, deferred := q.copies.spindown.deferralOf(id)
+// isHeld reports whether the batch that a lane's item has joined is still being gathered.
+func (q *pendingQueue) isHeld(l laneID, id fsapi.SegmentID) bool {
+	_, deferred := q.copies.spindown.deferralOf(l, id)
 	_, gathered := q.copies.gathering.deadline(id)
 	return deferred || gathered
-}
-
-func (q *pendingQueue) isDue(p meta.Pending, now time.Time) bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return !p.NextAttempt.After(now) || q.entries[p.Segment].retries != q.retries
-}
-
-// makeReady lets next examine an entry. REQUIRES mu.
-func (q *pendingQueue) makeReady(id fsapi.SegmentID) {
-	e, ok := q.entries[id]
-	if !ok || e.ready {
-		return
-	}
-	lane := 1
-	if e.fresh {
-		lane = 0
-	}
-	e.ready = true
-	q.entries[id], q.ready[lane] = e, append(q.ready[lane], id)
 }
 
 // retryAll makes every entry due once.
 func (q *pendingQueue) retryAll() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.retries++
-	for _, r := range q.delayed {
-		q.makeReady(r.id)
-	}
-	q.delayed = nil
-	q.unpark(len(q.parked))
-}
-
-// unpark makes the first n parked entries ready. REQUIRES mu.
-func (q *pendingQueue) unpark(n int) {
-	for ; n > 0 && len(q.parked) > 0; q.parked = q.parked[1:] {
-		if id, e := q.parked[0], q.entries[q.parked[0]]; e.parked {
-			e.parked, n = false, n-1
-			q.entries[id] = e
-			q.makeReady(id)
-		}
+	for i := range q.lanes {
+		q.lanes[i].retryAll()
 	}
 }
 
-// release makes the entries ready whose backoff has ended, that are no longer held, or whose turn has come.
-func (q *pendingQueue) release(now time.Time) {
+// release makes the items ready that are no longer held, or whose turn has come.
+func (q *pendingQueue) release() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for len(q.delayed) > 0 && q.delayed[0].at <= now.UnixNano() {
-		q.makeReady(heap.Pop(&q.delayed).(retry).id)
-	}
-	if len(q.parked) > 0 {
-		q.unpark(blob.FreeTurns(q.copies.o.Store))
-	}
-	for id := range q.held {
-		if !q.isHeld(id) {
-			delete(q.held, id)
-			q.makeReady(id)
+	for i := range laneCount {
+		l := &q.lanes[i]
+		if len(l.parked) > 0 {
+			l.unpark(blob.FreeTurns(q.copies.o.Store))
+		}
+		for id := range l.held {
+			if !q.isHeld(i, id) {
+				delete(l.held, id)
+				l.resume(id, itemHeld)
+			}
 		}
 	}
 }
 
-// freshTurns is how many fresh entries are started for each other one. New data must not wait for its copies behind a
-// change of policy, which takes weeks in a large store.
-const freshTurns = 3
-
-// next marks the next due entry as in flight, unless width are. The caller must call finish for it.
-func (q *pendingQueue) next(now time.Time, width int) (p meta.Pending, ok bool) {
+// next marks the next due item of a lane as in flight, unless width are. p.Attempts counts only that lane's. The caller
+// must call finish for it.
+func (q *pendingQueue) next(in laneID, now time.Time, width int) (p meta.Pending, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for len(q.inFlight) < width && len(q.ready[0])+len(q.ready[1]) > 0 {
-		lane := 0
-		if q.turn++; len(q.ready[0]) == 0 || len(q.ready[1]) > 0 && q.turn%(freshTurns+1) == 0 {
-			lane = 1
-		}
-		id := q.ready[lane][0]
-		q.ready[lane] = q.ready[lane][1:]
-		e := q.entries[id]
-		if !e.ready {
-			continue
-		}
-		switch e.ready = false; {
-		case q.inFlight[id]:
-		case e.next > now.UnixNano() && e.retries == q.retries:
-			heap.Push(&q.delayed, retry{e.next, id})
-		case q.isHeld(id):
-			q.held[id] = true
-		default:
-			q.inFlight[id], e.retries, ok = true, q.retries, true
-		}
-		if q.entries[id] = e; ok {
-			return e.pending(id), true
-		}
+	l := &q.lanes[in]
+	if len(l.inFlight) >= width {
+		return p, false
 	}
-	return p, false
+	id, ok := l.pop(now)
+	p = q.entries[id].pending(id)
+	p.Attempts = int(l.items[id].attempts)
+	return p, ok
 }
 
-// finish ends an attempt. The entry is read again, whether that has changed it or not, unless it waits for a slow drive.
-func (q *pendingQueue) finish(id fsapi.SegmentID, waits bool) {
+// finish ends an attempt. next is the time of the next one if it has failed, and otherwise zero. Unless the item waits, its
+// entry is read again, whether that has changed it or not.
+func (q *pendingQueue) finish(in laneID, id fsapi.SegmentID, o outcome, next time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	delete(q.inFlight, id)
-	switch e, ok := q.entries[id]; {
-	case !ok || !waits || q.isHeld(id):
+	defer q.changed.Notify() // an fsync may have left its upload to this attempt
+	l := &q.lanes[in]
+	delete(l.inFlight, id)
+	it, ok := l.items[id]
+	switch {
+	case ok && o == outcomeHeld:
+		it.state, l.held[id] = itemHeld, true
+	case ok && o == outcomeParked:
+		it.state, l.parked = itemParked, append(l.parked, id)
+	case !next.IsZero():
+		it.next, it.attempts = next.UnixNano(), it.attempts+1
+		fallthrough
+	default:
 		q.tracker.Note(id)
-	case !e.parked:
-		e.parked = true
-		q.entries[id], q.parked = e, append(q.parked, id)
+	}
+	if ok {
+		l.items[id] = it
 	}
 }
 
@@ -280,28 +258,4 @@ func (q *pendingQueue) publish() (recovered bool) {
 	q.failureLogged, q.sawFailing = q.failureLogged && !recovered, q.backlog.Failing > 0
 	q.changed.Notify()
 	return recovered
-}
-
-// retry is the time of an entry's next attempt, in Unix nanoseconds.
-type retry struct {
-	at int64
-	id fsapi.SegmentID
-}
-
-// retryHeap has the earliest retry first.
-type retryHeap []retry
-
-// Len, Less and Swap implement heap.Interface.
-func (h *retryHeap) Len() int           { return len(*h) }
-func (h *retryHeap) Less(i, j int) bool { return (*h)[i].at < (*h)[j].at }
-func (h *retryHeap) Swap(i, j int)      { (*h)[i], (*h)[j] = (*h)[j], (*h)[i] }
-
-// Push implements heap.Interface.
-func (h *retryHeap) Push(x any) { *h = append(*h, x.(retry)) }
-
-// Pop implements heap.Interface.
-func (h *retryHeap) Pop() any {
-	last := (*h)[len(*h)-1]
-	*h = (*h)[:len(*h)-1]
-	return last
 }

@@ -53,11 +53,12 @@ func (q *pendingQueue) sync(ctx context.Context) error {
 // mirrorEntry puts an entry into the queue. If its segment cannot be read, it counts as fresh, which is never too little.
 func (q *pendingQueue) mirrorEntry(ctx context.Context, p meta.Pending) {
 	e := queueEntry{size: p.Size, since: p.Since.UnixNano(), next: p.NextAttempt.UnixNano(), attempts: int32(p.Attempts), fresh: true}
+	lanes := laneSet{surplusLane: true} // its attempt reports the error, and has the entry read again
 	if s, err := q.copies.o.Meta.Segment(ctx, p.Segment); err == nil {
-		e.fresh, e.volume = p.Since.Equal(s.Created), s.Volume
+		e.fresh, e.volume, lanes = p.Since.Equal(s.Created), s.Volume, lanesOf(&s)
 		e.needsBucket = !e.fresh && len(q.copies.awaitedTiers(&s)) > 0
 	}
-	q.put(p.Segment, e, p.Err)
+	q.put(p.Segment, e, lanes, p.Err)
 }
 
 // awaitedSegments returns the pending segments of a volume that are new, or that a bucket may lack. For volume 0 it returns

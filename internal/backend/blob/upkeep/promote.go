@@ -48,7 +48,7 @@ func (tm *tierManager) PromoteIfSpace(ctx context.Context, id fsapi.SegmentID, t
 	if w == nil {
 		return 0, nil
 	}
-	full, withRoom := tm.splitByLowMark(ctx, w.Tier, seg.Size)
+	full, withRoom := tm.copies.splitByLowMark(ctx, w.Tier, seg.Size)
 	if withRoom < w.Width() {
 		return 0, fsapi.Errorf(fsapi.NoSpace, "segment %v would need %d drives of tier %s below their low watermark: there are %d",
 			id, w.Width(), w.Tier, withRoom)
@@ -89,14 +89,14 @@ func missingEvictable(seg *fsapi.Segment, tier string) *fsapi.CopySpec {
 
 // splitByLowMark counts the writable drives of a tier that would stay below their low watermark with size more
 // bytes, and lists the others in full.
-func (tm *tierManager) splitByLowMark(ctx context.Context, tier string, size int64) (full []fsapi.DriveID, withRoom int) {
-	for _, d := range tm.o.Drives.All() {
+func (m *copyManager) splitByLowMark(ctx context.Context, tier string, size int64) (full []fsapi.DriveID, withRoom int) {
+	for _, d := range m.o.Drives.All() {
 		i := d.Info()
-		if i.Tier != tier || !tm.o.Drives.State(i.ID).Writable() {
+		if i.Tier != tier || !m.o.Drives.State(i.ID).Writable() {
 			continue
 		}
-		c, err := tm.o.Drives.Capacity(ctx, i.ID)
-		if err == nil && bytesAbove(c, tm.o.Tiering.watermarksFor(tier).Low)+size <= 0 {
+		c, err := m.o.Drives.Capacity(ctx, i.ID)
+		if err == nil && bytesAbove(c, m.o.Tiering.watermarksFor(tier).Low)+size <= 0 {
 			withRoom++
 		} else {
 			full = append(full, i.ID)

@@ -2,12 +2,9 @@ package upkeep
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"time"
 
-	"github.com/strakefs/strake/internal/backend/blob"
-	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/clock"
@@ -127,33 +124,31 @@ func (c *pendingCopier) scanQueue(ctx context.Context, width int, wg *sync.WaitG
 	c.queue.backlog.PendingPaths, c.queue.backlog.PathErr = seen.PendingPaths, seen.PathErr
 	c.queue.mu.Unlock()
 	for _, id := range c.copies.spindown.openDueWindows(c.o.Clock.Now()) {
-		if !c.queue.has(id) {
-			c.copies.spindown.forget(id, c.o.Clock.Now())
-		}
+		c.copies.spindown.forget(id, c.queue.lanesWith(id), c.o.Clock.Now())
 	}
 	return full
 }
 
-// startDue starts the due entries, keeping at most width in flight, and publishes the backlog.
+// startDue starts the due entries, keeping at most width in flight in each lane, and publishes the backlog.
 func (c *pendingCopier) startDue(ctx context.Context, width int, wg *sync.WaitGroup) error {
 	q := c.queue
 	if err := q.sync(ctx); err != nil {
 		return err
 	}
 	now := c.o.Clock.Now()
-	q.release(now)
-	for range width { // attempts that fail at once must not keep this going
-		p, ok := q.next(now, width)
-		if !ok {
-			break
-		}
-		wg.Go(func() {
-			err := c.AttemptPending(ctx, p)
-			waits := errors.Is(err, blob.ErrSlowDriveBusy)
-			if q.finish(p.Segment, waits); err == nil || waits {
-				chans.Wake(q.freed)
+	q.release()
+	for l := range laneCount {
+		for range width { // attempts that fail at once must not keep this going
+			p, ok := q.next(l, now, width)
+			if !ok {
+				break
 			}
-		})
+			wg.Go(func() {
+				if c.work(ctx, l, p) {
+					chans.Wake(q.freed)
+				}
+			})
+		}
 	}
 	if q.publish() {
 		c.o.Log.Info("pending copies can be written again")
@@ -171,44 +166,4 @@ func (b *Backlog) add(p meta.Pending) {
 		b.Failing++
 		b.Err = p.Err
 	}
-}
-
-// AttemptPending writes the copies of one pending entry, due or not, except those deferred for spun-down drives
-// or held for a merge. On failure it records the error and the time of the next attempt. blob.ErrSlowDriveBusy is
-// no failure.
-func (c *pendingCopier) AttemptPending(ctx context.Context, p meta.Pending) error {
-	if c.gather.offer(drive.Background(ctx), p, true) {
-		return nil
-	}
-	err := c.completeInTurn(blob.TakingTurns(drive.Background(ctx)), p.Segment, func(spec fsapi.CopySpec, size int64) bool {
-		return c.copies.tierSpinsDown(spec.Tier) && c.copies.spindown.deferWrite(spec.Tier, p.Segment, size, c.o.Clock.Now())
-	})
-	err = c.gather.compactor.vacateIfDamaged(drive.Background(ctx), p.Segment, err)
-	c.copies.spindown.markAttempted(p.Segment, c.o.Clock.Now())
-	if err == nil || errors.Is(err, blob.ErrSlowDriveBusy) {
-		c.copies.spindown.markIdle(p.Segment)
-		c.copies.gathering.forget(p.Segment)
-		return err
-	}
-	if ctx.Err() != nil {
-		return err
-	}
-	next := c.o.Clock.Now().Add(c.backoff(p.Attempts))
-	if nerr := c.o.Meta.RecordPendingFailure(ctx, p.Segment, next, err); nerr != nil && ctx.Err() == nil {
-		c.o.Log.Error("cannot record a failed copy", "segment", p.Segment, "err", nerr)
-	}
-	c.queue.mu.Lock()
-	logged := c.queue.failureLogged
-	c.queue.failureLogged = true
-	c.queue.mu.Unlock()
-	if !logged { // later failures usually have the same cause, and show in the backlog
-		c.o.Log.Warn("cannot write pending copies; retrying: 'strake pending' lists them", "segment", p.Segment, "err", err)
-	}
-	return err
-}
-
-// backoff returns an exponential delay with jitter.
-func (c *pendingCopier) backoff(attempts int) time.Duration {
-	d := min(queueBackoff<<min(attempts, 20), queueMaxBackoff)
-	return d/2 + time.Duration(c.o.Rand(int64(d/2)))
 }

@@ -25,18 +25,17 @@ type spindownBatcher struct {
 
 // tierBatch holds the deferred writes of one tier. Guarded by spindownBatcher.mu.
 type tierBatch struct {
-	windowOpen   bool
-	since        time.Time // when the oldest write was deferred
-	bytes        int64
-	deferred     map[fsapi.SegmentID]int64 // size by segment
-	onlyDeferred map[fsapi.SegmentID]bool  // deferred segments with no work on other tiers
-	woken        time.Time                 // when a window was last open; initially began
+	windowOpen bool
+	since      time.Time // when the oldest write was deferred
+	bytes      int64
+	deferred   map[fsapi.SegmentID]int64 // size by segment
+	woken      time.Time                 // when a window was last open; initially began
 }
 
 func (b *spindownBatcher) batchFor(tier string) *tierBatch {
 	t := b.tiers[tier]
 	if t == nil {
-		t = &tierBatch{deferred: make(map[fsapi.SegmentID]int64), onlyDeferred: make(map[fsapi.SegmentID]bool), woken: b.began}
+		t = &tierBatch{deferred: make(map[fsapi.SegmentID]int64), woken: b.began}
 		b.tiers[tier] = t
 	}
 	return t
@@ -58,32 +57,18 @@ func (b *spindownBatcher) deferWrite(tier string, id fsapi.SegmentID, size int64
 	return !t.windowOpen
 }
 
-// markIdle notes that a segment has no work left but its deferred writes.
-func (b *spindownBatcher) markIdle(id fsapi.SegmentID) {
+// markAttempted removes a segment from a tier's batch if its window is open.
+func (b *spindownBatcher) markAttempted(tier string, id fsapi.SegmentID, now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, t := range b.tiers {
-		if _, ok := t.deferred[id]; ok {
-			t.onlyDeferred[id] = true
-		}
-	}
-}
-
-// markAttempted removes a segment from the batches whose window is open.
-func (b *spindownBatcher) markAttempted(id fsapi.SegmentID, now time.Time) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for _, t := range b.tiers {
-		if t.windowOpen {
-			t.remove(id, now)
-		}
+	if t := b.tiers[tier]; t != nil && t.windowOpen {
+		t.remove(id, now)
 	}
 }
 
 func (t *tierBatch) remove(id fsapi.SegmentID, now time.Time) {
 	t.bytes -= t.deferred[id]
 	delete(t.deferred, id)
-	delete(t.onlyDeferred, id)
 	if t.windowOpen {
 		t.woken = now
 		t.windowOpen = len(t.deferred) > 0
@@ -103,12 +88,14 @@ func (b *spindownBatcher) openDueWindows(now time.Time) (deferred []fsapi.Segmen
 	return deferred
 }
 
-// forget removes a segment that is no longer pending.
-func (b *spindownBatcher) forget(id fsapi.SegmentID, now time.Time) {
+// forget removes a segment from the batches of the tiers whose lanes no longer have it.
+func (b *spindownBatcher) forget(id fsapi.SegmentID, still laneSet, now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, t := range b.tiers {
-		t.remove(id, now)
+	for tier, t := range b.tiers {
+		if !still[laneOf(tier)] {
+			t.remove(id, now)
+		}
 	}
 }
 

@@ -9,15 +9,16 @@
 // cancelled. Short periodic steps are not recorded. They follow changes (segmentIndex, pendingQueue) and scan nothing,
 // so that an idle store costs the same at any size.
 //
-// Run starts eleven goroutines and waits for them: two pack the journal, and one each runs periodic GC, tiering, the
-// pending queue, merges before uploads, rechecks, urgent orphan sweeps, complete points, the scheduler and the job runner. Each
-// job has its own goroutine. The queue, moves and rewrites each use up to Copiers more.
+// Run starts ten goroutines and waits for them: two pack the journal, and one each runs periodic GC, tiering, the
+// pending queue, merges before uploads, rechecks, urgent orphan sweeps, the scheduler and the job runner. Each job has its own
+// goroutine. Each lane of the queue, moves and rewrites each use up to Copiers more.
 //
 // Each component serializes its work with its mu; defragmentation uses the compactor's. The lock order is
 //
 //	reencryptor.mu, rechecker.mu, or collector.dueMu and then collector.sweepMu
 //	one other component's mu, or migrator.moveLocks of a segment
 //	pointKeeper.stepMu
+//	copyManager.filling of a segment's copy, and then of its download
 //	one segment lock (see segmentLocks), or copyManager.wantMu
 //	segmentIndex.mu or pendingQueue.syncMu
 //	leaves: limiters, pendingQueue, driveTracker, tierState, spindownBatcher, gatherSet, commitSet, job.Runner
@@ -190,7 +191,7 @@ type Options struct {
 	JournalMaxBytes int64         // bytes in the journal from which it is packed, 4 times that while it grows; 32 MiB
 	JournalAge      time.Duration // after which a smaller journal is packed too; 5 minutes
 	LiveRatio       float64       // live fraction below which a segment is compacted; 0.5; negative: only on nearly full drives
-	Copiers         int           // segments copied concurrently, more in a cluster (width.go); 4
+	Copiers         int           // segments copied to a tier concurrently, more in a cluster (width.go); 4
 
 	// Copies to tiers whose drives all spin down are deferred until they total SpindownBatchBytes or the oldest has
 	// waited SpindownMaxDelay.

@@ -26,8 +26,8 @@ func (ss *sharedState) extraWidth(rateLimited bool) int {
 	return n
 }
 
-// queueWidth returns the limit of pending entries in flight. It grows only as nodes accept work, so that bucket
-// uploads, which the leader does itself, cannot queue up ahead of its other copies.
+// queueWidth returns the limit of pending entries in flight in one lane. It grows only as nodes accept work, so that
+// bucket uploads, which the leader does itself, cannot queue up ahead of its other copies.
 func (ss *sharedState) queueWidth() int {
 	_, tasks := ss.o.Store.TaskCounts()
 	if tasks == 0 {
