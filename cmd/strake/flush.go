@@ -56,14 +56,19 @@ func (c *flushCmd) Run(g *globals) error {
 	}
 	result := "all that was written is durable"
 	if c.Copies {
-		if err := awaitBacklog(g, server); err != nil {
+		left, err := awaitBacklog(g, server)
+		if err != nil {
 			return errors.Join(err, lost)
 		}
 		// Even if no backlog was seen, the last copy may have been recorded after the first flush.
 		if err := flush(); err != nil {
 			return errors.Join(err, lost)
 		}
-		result += ", with all its copies"
+		if left.BehindBytes > 0 {
+			result += ", with its permanent copies; " + behindLine(left)
+		} else {
+			result += ", with all its copies"
+		}
 	}
 	if lost != nil {
 		return lost
@@ -71,23 +76,23 @@ func (c *flushCmd) Run(g *globals) error {
 	return g.out.done(api.Empty{}, "%s", result)
 }
 
-// awaitBacklog returns when the server has no copies left to write.
-func awaitBacklog(g *globals, server *client.Client) error {
+// awaitBacklog returns the server's backlog once it has no copies left to write.
+func awaitBacklog(g *globals, server *client.Client) (api.Backlog, error) {
 	bar := newProgress(g)
 	defer bar.clear()
 	for first := int64(0); ; {
 		w, err := client.Invoke(g.ctx, server, apiv1.ShowJournal, api.Empty{})
 		if err != nil {
-			return err
+			return w.Backlog, err
 		}
 		left := w.Backlog.Segments + w.Backlog.Paths
 		if left == 0 {
-			return nil
+			return w.Backlog, nil
 		}
 		first = max(first, left)
 		bar.show("copies", first-left, first, count)
 		if err := clock.Sleep(g.ctx, clock.Real, 500*time.Millisecond); err != nil {
-			return err
+			return w.Backlog, err
 		}
 	}
 }

@@ -129,7 +129,15 @@ func backlogLine(b api.Backlog) string {
 	if b.PathError != "" {
 		parts = append(parts, b.PathError)
 	}
+	if b.BehindBytes > 0 {
+		parts = append(parts, behindLine(b))
+	}
 	return cmp.Or(strings.Join(parts, "; "), "nothing is pending")
+}
+
+// behindLine describes the evictable copies that cannot be written now.
+func behindLine(b api.Backlog) string {
+	return fmt.Sprintf("tier warm lacks %s: %s", size(b.BehindBytes), b.BehindReason)
 }
 
 // pendingPaths describes n files and directories whose storage policy has changed.

@@ -48,6 +48,7 @@ func SumBacklogs(b, o api.Backlog) api.Backlog {
 	b.Bytes += o.Bytes
 	b.Failing += o.Failing
 	b.Paths += o.Paths
+	b.BehindBytes, b.BehindReason = b.BehindBytes+o.BehindBytes, cmp.Or(b.BehindReason, o.BehindReason)
 	b.Error, b.PathError = cmp.Or(b.Error, o.Error), cmp.Or(b.PathError, o.PathError)
 	if o.Oldest != nil && (b.Oldest == nil || o.Oldest.Before(*b.Oldest)) {
 		b.Oldest = o.Oldest

@@ -618,6 +618,10 @@ type Backlog struct {
 	// Segments yet. PathError explains why one of them is blocked.
 	Paths     int64  `json:"paths,omitempty"`
 	PathError string `json:"path_error,omitempty"`
+	// BehindBytes is the data whose evictable copy the warm tier lacks and does not get now, for another reason than that
+	// it is full. It is not in Segments. BehindReason says why, for some of it.
+	BehindBytes  int64  `json:"behind_bytes,omitempty"`
+	BehindReason string `json:"behind_reason,omitempty"`
 }
 
 // Info is GET /v1/admin/info: a summary of a path.

@@ -402,7 +402,7 @@ type Scrub struct {
 	Shallow  time.Duration `toml:"shallow" doc:"Time between checks that all copies exist. 0: never."`
 	Deep     time.Duration `toml:"deep" doc:"Time between checks that read every byte on disks, and a sample of each bucket. 0: never."`
 	Sample   float64       `toml:"sample" doc:"Fraction of a bucket that a scheduled deep scrub downloads. Each scrub reads a different part. 1: all of it, within scrub.download."`
-	Download Size          `toml:"download" doc:"The most that scheduled deep scrubs download from one bucket drive or backup place in four weeks. 0: nothing; otherwise at least twice segment.size. See docs/guides/buckets.md."`
+	Download Size          `toml:"download" doc:"The most that scheduled deep scrubs download from one bucket drive or backup place in four weeks. A warm tier that catches up may use a quarter of it. 0: nothing; otherwise at least twice segment.size. See docs/guides/buckets.md."`
 }
 
 // Repair is [repair].

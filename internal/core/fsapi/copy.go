@@ -21,8 +21,8 @@ type CopySpec struct {
 	// Min is how many replicas or shards must be durable before the copy counts as written; 0: DefaultMin. The rest
 	// stay pending.
 	Min int
-	// Evictable lets the copy be removed to free space or after EvictAfter, once a colder pinned copy has been read
-	// back and verified (safe eviction, D5).
+	// Evictable lets the copy be removed to free space or after EvictAfter, once a colder pinned copy exists and a
+	// remaining copy has been read back and verified (safe eviction, D5).
 	Evictable bool
 	// EvictAfter is the time after the last access at which the copy is evicted; 0: only when its drive needs space.
 	EvictAfter time.Duration
@@ -167,7 +167,7 @@ func (s *Segment) HasPartOn(shard bool, n int, on DriveID) bool {
 }
 
 // PendingCopies returns the required copies that are incomplete. An absent evictable copy is not pending while a pinned
-// one is complete: it was evicted.
+// one is complete: it was evicted, or its tier catches up when it has room.
 func (s *Segment) PendingCopies() []CopySpec {
 	var pending []CopySpec
 	for _, w := range s.Want {

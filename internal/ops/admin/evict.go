@@ -140,6 +140,11 @@ func (e *eviction) release(ctx context.Context, v *volumes.Volume, top fsapi.Ino
 
 // segment evicts the copies of a segment that may go.
 func (e *eviction) segment(ctx context.Context, s *fsapi.Segment) {
+	for _, w := range s.Want { // first for all tiers, or one would get the copy that another gives up
+		if e.takes(w) {
+			upkeep.KeepEvicted(ctx, e.upkeep, s, w.Tier)
+		}
+	}
 	for _, w := range s.Want {
 		if !e.takes(w) || s.FindCopy(w) == nil {
 			continue

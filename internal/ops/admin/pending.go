@@ -35,7 +35,7 @@ func segmentPage(after string, limit int) (from fsapi.SegmentID, size int, err e
 	return from, size, err
 }
 
-// joinPending merges the queued segments with those that jobs rebuild, in segment order.
+// joinPending merges the queued segments with those that other work copies, in segment order.
 func joinPending(queued, rebuilding []api.Pending) []api.Pending {
 	list := append([]api.Pending{}, queued...)
 	for i := range rebuilding {
@@ -46,7 +46,7 @@ func joinPending(queued, rebuilding []api.Pending) []api.Pending {
 			continue
 		}
 		q := &list[at]
-		q.Job = p.Job
+		q.Job = cmp.Or(p.Job, q.Job)
 		for _, missing := range p.Missing {
 			if !slices.Contains(q.Missing, missing) {
 				q.Missing = append(q.Missing, missing)
@@ -73,7 +73,7 @@ func pendingText(u *upkeep.Upkeep, p meta.Pending, seg *fsapi.Segment) api.Pendi
 func backlogText(b upkeep.Backlog) api.Backlog {
 	return api.Backlog{
 		Segments: int64(b.Segments), Bytes: b.Bytes, Oldest: OptionalTime(b.Oldest), Failing: int64(b.Failing), Error: b.Err,
-		Paths: int64(b.PendingPaths), PathError: b.PathErr,
+		Paths: int64(b.PendingPaths), PathError: b.PathErr, BehindBytes: b.BehindBytes, BehindReason: problem.FirstLine(b.BehindReason),
 	}
 }
 
@@ -90,8 +90,8 @@ func Backlog(ctx context.Context, u *upkeep.Upkeep) api.Backlog {
 // copiesText formats copies as a storage policy spells them.
 func copiesText(c []fsapi.CopySpec) string { return policy.Copies(c).String() }
 
-// pending lists the segments that lack copies: those in the queue, and those that a job rebuilds from
-// unreachable drives.
+// pending lists the segments that lack copies: those in the queue, those that a job rebuilds from
+// unreachable drives, and those with which the warm tier catches up.
 func (h *Copies) pending(ctx context.Context, req api.PendingReq) (api.PendingList, error) {
 	out := api.PendingList{Backlog: Backlog(ctx, h.upkeep), Pending: []api.Pending{}}
 	after, limit, err := segmentPage(req.After, req.Limit)
@@ -107,7 +107,11 @@ func (h *Copies) pending(ctx context.Context, req api.PendingReq) (api.PendingLi
 	if err != nil {
 		return out, err
 	}
-	out.Pending = joinPending(queued, rebuilding)
+	catchingUp, err := h.catchingUp(ctx, after, limit+1)
+	if err != nil {
+		return out, err
+	}
+	out.Pending = joinPending(joinPending(queued, rebuilding), catchingUp)
 	if out.More = len(out.Pending) > limit; out.More {
 		out.Pending = out.Pending[:limit]
 	}
@@ -142,6 +146,18 @@ func (h *Copies) queued(ctx context.Context, after fsapi.SegmentID, limit int, t
 		}
 	}
 	return out, nil
+}
+
+// catchingUp returns the first segments after the given one with which the warm tier catches up.
+func (h *Copies) catchingUp(ctx context.Context, after fsapi.SegmentID, limit int) (out []api.Pending, err error) {
+	err = upkeep.EachCatchingUp(ctx, h.upkeep, after, func(p meta.Pending, c fsapi.CopySpec) bool {
+		out = append(out, api.Pending{
+			Segment: p.Segment.String(), Size: p.Size, Since: p.Since, NextAttempt: p.NextAttempt, Missing: []string{c.Tier + ":" + policy.Layout(c)},
+			BlockedBy: "its turn: tier " + c.Tier + " is catching up",
+		})
+		return len(out) < limit
+	})
+	return out, err
 }
 
 // rebuilding returns the first segments after the given one that jobs are rebuilding.

@@ -68,6 +68,11 @@ func (h *Tiers) DemoteTo(ctx context.Context, volume string, ino fsapi.Ino, tier
 	}
 	gone = true
 	_, dirty, err := h.volumes.SegmentsOf(ctx, v, ino, func(s *fsapi.Segment) error {
+		for _, w := range s.Want {
+			if faster(w.Tier, tier) {
+				upkeep.KeepEvicted(ctx, h.upkeep, s, w.Tier)
+			}
+		}
 		for i := range s.Copies {
 			c := &s.Copies[i]
 			if !faster(c.Tier, tier) {

@@ -62,10 +62,15 @@ func (c *pendingCopier) work(ctx context.Context, l laneID, p meta.Pending) bool
 // attempt does the work of one lane on a pending entry.
 func (c *pendingCopier) attempt(ctx context.Context, l laneID, p meta.Pending) (outcome, error) {
 	ctx = drive.Background(ctx)
-	if l == surplusLane {
+	s, err := c.o.Meta.Segment(ctx, p.Segment)
+	if err == nil && l == surplusLane {
+		if w, lacks := lackingCopy(&s); lacks && len(s.SurplusCopies()) > 0 {
+			if full, withRoom := c.copies.splitByLowMark(ctx, w.Tier, s.Size); withRoom >= w.Width() {
+				c.copies.demote(ctx, &s, full...)
+			}
+		}
 		return c.outcomeOf(ctx, p.Segment, c.copies.dropSurplus(ctx, p.Segment))
 	}
-	s, err := c.o.Meta.Segment(ctx, p.Segment)
 	missing := s.PendingCopies()
 	i := slices.IndexFunc(missing, func(w fsapi.CopySpec) bool { return laneOf(w.Tier) == l })
 	if err != nil || i < 0 || !s.Condemned.IsZero() {

@@ -27,7 +27,7 @@ type Barrier struct {
 func NewBarrier(u *Upkeep) *Barrier { return &Barrier{u: u} }
 
 // Pass writes back dirty data, packs the journal, waits for the jobs that are due, applies changed policies, writes the
-// pending copies and runs tiering. It starts no GC and no periodic job before its time.
+// pending copies, runs tiering and catches up. It starts no GC and no periodic job before its time.
 //
 // Work that fails is no error: it stays in the backlog or the journal, as under Run. It is retried despite its backoff in
 // the first pass, and after progress that may have removed its cause. If ctx ends, the error names the unfinished work.
@@ -53,6 +53,7 @@ func (b *Barrier) Pass(ctx context.Context) error {
 		{"changed policies", b.recheck},
 		{"pending copies", func(ctx context.Context) error { return b.awaitQueue(ctx, retry) }},
 		{"tiering", func(ctx context.Context) error { _, err := u.TierOnce(ctx); return err }},
+		{"catching up", func(ctx context.Context) error { return u.catchUp.pass(ctx, 0) }},
 	} {
 		if err := step.do(ctx); err != nil {
 			return fsapi.Wrap(fsapi.KindOf(err), err, step.name)

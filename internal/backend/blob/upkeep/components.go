@@ -19,12 +19,13 @@ import (
 
 // sharedState is embedded in every component.
 type sharedState struct {
-	o        Options
-	limiter  *ratelimit.Limiter // shared by all jobs
-	counters counters
-	skipped  skippedSet // items that could not be proven dead or could not be read
-	started  time.Time
-	index    *segmentIndex
+	o         Options
+	limiter   *ratelimit.Limiter // shared by all jobs
+	counters  counters
+	skipped   skippedSet // items that could not be proven dead or could not be read
+	started   time.Time
+	index     *segmentIndex
+	downloads downloadLedger
 	// driveEvents counts the changes of drives' states, and the orphan sweeps that have left something on a drive.
 	driveEvents atomic.Uint64
 }
@@ -37,6 +38,8 @@ type copyManager struct {
 	gathering *gatherSet
 	rewrites  rewriteBudget
 	commits   commitSet
+	evictions evictionLog
+	measured  measurements
 	filling   keymutex.Mutex // see fillAlone
 	wantMu    stepMutex      // held to change a segment's Want, or to copy it to a successor
 }
@@ -98,6 +101,7 @@ type pendingCopier struct {
 type tierManager struct {
 	*sharedState
 	copies         *copyManager
+	catchUp        *catchUp
 	mu             stepMutex // held by TierOnce
 	state          tierState
 	promoteLimiter *ratelimit.Limiter
@@ -219,7 +223,7 @@ type scheduler struct {
 
 func newComponents(o Options) *Upkeep {
 	m := &sharedState{o: o, limiter: ratelimit.New(o.Clock, o.BytesPerSecond), started: o.Clock.Now()}
-	m.index = newSegmentIndex(&m.o)
+	m.index, m.downloads.o = newSegmentIndex(&m.o), &m.o
 	u := &Upkeep{sharedState: m}
 	u.copyManager = &copyManager{sharedState: m, locks: newSegmentLocks(), wantMu: newStepMutex(), spindown: spindownBatcher{
 		minBytes: o.SpindownBatchBytes, maxDelay: o.SpindownMaxDelay, awakeFor: 2 * o.GCEvery, began: m.started, tiers: make(map[string]*tierBatch),
@@ -233,6 +237,9 @@ func newComponents(o Options) *Upkeep {
 	u.Uploads = &Gatherer{compactor: u.compactor, sharedState: m, copies: u.copyManager, mu: newStepMutex(), queue: u.queue}
 	u.gather = u.Uploads
 	u.tierManager = &tierManager{sharedState: m, copies: u.copyManager, mu: newStepMutex(), state: newTierState(), promoteLimiter: ratelimit.New(o.Clock, o.Tiering.PromoteRate)}
+	u.evictions.sharedState = m
+	u.evictions.last.Store(m.started.UnixNano())
+	u.catchUp = &catchUp{sharedState: m, copies: u.copyManager, kick: make(chan struct{}, 1), running: newStepMutex()}
 	u.scrubber = &scrubber{sharedState: m, copies: u.copyManager, compactor: u.compactor, mu: newStepMutex()}
 	defrag := &defragmenter{sharedState: m, copies: u.copyManager, compactor: u.compactor, surveyMu: newStepMutex()}
 	u.collector = &collector{sharedState: m, copies: u.copyManager, successors: successorChecker{copies: u.copyManager}, lag: lagGuard{o: &m.o, deadAt: map[fsapi.SegmentID]uint64{}}, compactor: u.compactor, defrag: defrag, mu: newStepMutex()}

@@ -237,10 +237,10 @@ func (m *copyManager) dropSurplus(ctx context.Context, id fsapi.SegmentID) error
 	return m.dropParts(ctx, id, func(seg *fsapi.Segment) ([]fsapi.Placement, error) {
 		// The order of the replicas decides which ones remain. If it has changed, or must because a drive is leaving, those
 		// are not the ones that were read back.
-		stale := m.sortHealthyFirst(seg) || len(seg.PendingCopies()) > 0 || !m.stillHolds(seg, proof, -1) ||
+		stale := m.sortHealthyFirst(seg) || len(seg.PendingCopies()) > 0 || !m.stillHolds(seg, proof) ||
 			!slices.Equal(seg.FindCopy(proof).Drives, verified)
 		removed := splitSurplus(seg)
-		if stale || !m.stillHolds(seg, proof, -1) { // now without the surplus replicas
+		if stale || !m.stillHolds(seg, proof) { // now without the surplus replicas
 			return nil, fsapi.Errorf(fsapi.Busy, "segment %v has changed meanwhile", id)
 		}
 		return removed, nil
@@ -341,20 +341,18 @@ func splitSurplus(seg *fsapi.Segment) (removed []fsapi.Placement) {
 	return removed
 }
 
-// stillHolds reports whether the copy for proof, which the caller has just read back, is still wanted, usable and unchanged.
-func (m *copyManager) stillHolds(seg *fsapi.Segment, proof fsapi.CopySpec, rank int) bool {
-	c := m.usablePinned(seg, proof, rank)
-	return c != nil && slices.Contains(seg.Want, proof) && !c.Verified.IsZero()
+// stillHolds reports whether the pinned copy that the caller has just read back is still wanted, usable and unchanged.
+func (m *copyManager) stillHolds(seg *fsapi.Segment, proof fsapi.CopySpec) bool {
+	return m.proofHolds(seg, evictionProof{proof, proof})
 }
 
 // usablePinned returns the copy for w if it is pinned, complete, currently readable and on a tier colder than rank.
 // Otherwise it returns nil.
 func (m *copyManager) usablePinned(seg *fsapi.Segment, w fsapi.CopySpec, rank int) *fsapi.Placement {
-	c := seg.FindCopy(w)
-	if w.Evictable || c == nil || !c.Complete(w) || fsapi.TierRank(w.Tier) <= rank || !m.isAvailable(c) {
+	if w.Evictable || fsapi.TierRank(w.Tier) <= rank {
 		return nil
 	}
-	return c
+	return m.usableCopy(seg, w)
 }
 
 // isAvailable reports whether healthy drives hold enough parts of c to read it. A verified copy is useless while its
@@ -364,9 +362,9 @@ func (m *copyManager) isAvailable(c *fsapi.Placement) bool {
 	return tolerance.Spare(c, func(id fsapi.DriveID) bool { return m.o.Drives.Withheld(id) || unreliable(id) }) >= 0
 }
 
-// verifyPinned reads back a pinned copy on a tier colder than rank.
-func (m *copyManager) verifyPinned(ctx context.Context, seg *fsapi.Segment, rank int) error {
-	_, err := m.verifyAnyPinned(ctx, seg, rank, func(_ fsapi.CopySpec, c *fsapi.Placement) error { return readBack(ctx, &m.o, seg, c) })
+// verifyPinned reads back a pinned copy.
+func (m *copyManager) verifyPinned(ctx context.Context, seg *fsapi.Segment) error {
+	_, err := m.verifyAnyPinned(ctx, seg, func(_ fsapi.CopySpec, c *fsapi.Placement) error { return readBack(ctx, &m.o, seg, c) })
 	return err
 }
 
@@ -387,12 +385,12 @@ func readBack(ctx context.Context, o *Options, seg *fsapi.Segment, c *fsapi.Plac
 	return err
 }
 
-// verifyAnyPinned tries verify on the usable pinned copies colder than rank, and marks and returns the first that
+// verifyAnyPinned tries verify on the usable pinned copies, and marks and returns the first that
 // passes. An earlier verification never counts: the copy may have rotted since. It returns fsapi.Busy if there is none to try.
-func (m *copyManager) verifyAnyPinned(ctx context.Context, seg *fsapi.Segment, rank int, verify func(fsapi.CopySpec, *fsapi.Placement) error) (proof fsapi.CopySpec, err error) {
+func (m *copyManager) verifyAnyPinned(ctx context.Context, seg *fsapi.Segment, verify func(fsapi.CopySpec, *fsapi.Placement) error) (proof fsapi.CopySpec, err error) {
 	var errs []error
 	for _, w := range seg.Want {
-		c := m.usablePinned(seg, w, rank)
+		c := m.usablePinned(seg, w, -1)
 		if c == nil {
 			continue
 		}
@@ -422,7 +420,7 @@ func (m *copyManager) verifyRemaining(ctx context.Context, seg *fsapi.Segment) (
 		}
 		m.o.Damage.Clear(ctx, seg.ID, d)
 	}
-	return m.verifyAnyPinned(ctx, seg, -1, func(w fsapi.CopySpec, c *fsapi.Placement) error {
+	return m.verifyAnyPinned(ctx, seg, func(w fsapi.CopySpec, c *fsapi.Placement) error {
 		remaining := c.Clone()
 		if !c.Sharded() {
 			remaining.Drives = remaining.Drives[:w.Replicas]
@@ -462,28 +460,33 @@ func (m *copyManager) markVerified(ctx context.Context, seg *fsapi.Segment, w fs
 	return err
 }
 
-// Evict removes the evictable copy on a tier after verifying a colder pinned copy (verify before evicting, D5). It
-// returns fsapi.Busy if no such pinned copy is available, or if the tier has no copy to evict.
+// Evict removes the evictable copy on a tier after verifying a copy that remains (verify before evicting, D5). It
+// returns fsapi.Busy if no colder pinned copy is available, or if the tier has no copy to evict. See also KeepEvicted.
 func (m *copyManager) Evict(ctx context.Context, id fsapi.SegmentID, tier string) error {
 	seg, err := m.o.Meta.Segment(ctx, id)
 	if err != nil {
 		return err
 	}
-	rank := fsapi.TierRank(tier)
 	evictable := func(seg *fsapi.Segment) int {
 		return slices.IndexFunc(seg.Copies, func(c fsapi.Placement) bool { return c.Tier == tier && isEvictable(seg, &c) })
 	}
 	if evictable(&seg) < 0 { // not worth a download
 		return fsapi.Errorf(fsapi.Busy, "segment %v has no evictable copy on tier %s", id, tier)
 	}
-	proof, err := m.verifyAnyPinned(ctx, &seg, rank, func(_ fsapi.CopySpec, c *fsapi.Placement) error { return readBack(ctx, &m.o, &seg, c) })
+	if laneOf(tier) < laneOf(catchUpTier) && len(m.colderPinned(&seg, tier)) > 0 {
+		m.demote(ctx, &seg)
+	}
+	proof, err := m.proveEviction(ctx, &seg, tier)
 	if err != nil {
 		return err
 	}
 	err = m.dropParts(ctx, id, func(seg *fsapi.Segment) ([]fsapi.Placement, error) {
 		at := evictable(seg)
-		if at < 0 || !m.stillHolds(seg, proof, rank) {
-			return nil, fsapi.Errorf(fsapi.Busy, "segment %v has no evictable copy on tier %s beside a verified pinned one", id, tier)
+		if at < 0 || !m.proofHolds(seg, proof) {
+			return nil, fsapi.Errorf(fsapi.Busy, "segment %v has no evictable copy on tier %s beside a pinned and a verified one", id, tier)
+		}
+		if tier == catchUpTier {
+			m.evictions.last.Store(m.o.Clock.Now().UnixNano())
 		}
 		removed := []fsapi.Placement{seg.Copies[at]}
 		seg.Copies = slices.Delete(seg.Copies, at, at+1)

@@ -5,6 +5,7 @@ import (
 	"container/heap"
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
@@ -84,6 +85,9 @@ func (tm *tierManager) overfullDrives(ctx context.Context) []*evictionPlan {
 			continue
 		}
 		c, err := tm.o.Drives.Capacity(ctx, i.ID)
+		if err == nil {
+			tm.copies.measured.note(i.ID, c, tm.o.Clock.Now())
+		}
 		if err != nil || c.Total <= 0 {
 			continue // unreachable, or of unknown size
 		}
@@ -186,14 +190,42 @@ func (tm *tierManager) extendBackoff(id fsapi.DriveID, spared bool) {
 	r.since, r.copied, r.spared = tm.o.Clock.Now(), tm.state.scanCopied, spared
 }
 
-// demote writes the evictable copy below a tier that a segment lacks, before its copy on that tier is evicted. A NAS thus gets
-// the data that was written while it was unreachable, full or not yet added. The copy is optional, so a failure is ignored.
-func (tm *tierManager) demote(ctx context.Context, s *fsapi.Segment, tier string) {
-	for _, w := range s.Want {
-		due := tm.o.Tiering.evictionTime(s, w)
-		if w.Evictable && fsapi.TierRank(w.Tier) > fsapi.TierRank(tier) && s.FindCopy(w) == nil && hasColderPinned(s, w.Tier) &&
-			!tm.copies.tierSpinsDown(w.Tier) && (due.IsZero() || due.After(tm.o.Clock.Now())) {
-			_ = tm.copies.fillCopy(ctx, new(*s), w)
-		}
+// measurements holds the last capacity that tiering has seen of each drive. The zero value is empty. Safe for concurrent use.
+type measurements struct {
+	mu   sync.Mutex
+	last map[fsapi.DriveID]measurement // guarded by mu
+}
+
+type measurement struct {
+	drive.Capacity
+	at time.Time
+}
+
+// measure returns the capacity of a drive, as of less than maxAge ago. It wakes no drive that Drives.Capacity would not.
+func (m *copyManager) measure(ctx context.Context, d drive.Drive, maxAge time.Duration) (c drive.Capacity, err error) {
+	i, now := d.Info(), m.o.Clock.Now()
+	m.measured.mu.Lock()
+	last := m.measured.last[i.ID]
+	m.measured.mu.Unlock()
+	switch {
+	case isRecent(now, last.at, maxAge):
+		return last.Capacity, nil
+	case i.Spindown && m.spindown.wasUsed(i.Tier, now): // the cached value would lag behind what is being written
+		c, err = d.Capacity(ctx)
+	default:
+		c, err = m.o.Drives.Capacity(ctx, i.ID)
 	}
+	if err == nil {
+		m.measured.note(i.ID, c, now)
+	}
+	return c, err
+}
+
+func (ms *measurements) note(id fsapi.DriveID, c drive.Capacity, now time.Time) {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	if ms.last == nil {
+		ms.last = map[fsapi.DriveID]measurement{}
+	}
+	ms.last[id] = measurement{c, now}
 }

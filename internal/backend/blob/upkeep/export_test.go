@@ -17,6 +17,9 @@ func (u *Upkeep) Scan(ctx context.Context) error {
 	return err
 }
 
+// CatchUp is one pass of catching up.
+func (u *Upkeep) CatchUp(ctx context.Context) error { return u.catchUp.pass(ctx, 0) }
+
 // HoldQueue keeps the queue from reading changes, as a long read of the table does.
 func (u *Upkeep) HoldQueue(ctx context.Context) (release func(), err error) {
 	return u.queue.syncMu.lock(ctx)

@@ -38,14 +38,17 @@ func (tm *tierManager) promoteCandidates(ctx context.Context, r *TierReport) err
 }
 
 // PromoteIfSpace writes a segment's missing evictable copy on tier, or the hottest one if tier is "". It returns the segment's size, or
-// 0 if nothing was missing. It returns fsapi.NoSpace if too few drives would stay below their low watermark.
+// 0 if nothing was missing. It returns fsapi.NoSpace if too few drives would stay below their low watermark. It ends
+// the effect of KeepEvicted.
 func (tm *tierManager) PromoteIfSpace(ctx context.Context, id fsapi.SegmentID, tier string) (int64, error) {
 	seg, err := tm.o.Meta.Segment(ctx, id)
 	if err != nil || !seg.Condemned.IsZero() {
 		return 0, ignoreNotExist(err)
 	}
 	w := missingEvictable(&seg, tier)
-	if w == nil {
+	if w == nil && tier == catchUpTier { // if a hotter copy stands in for it, the tier may catch up
+		return 0, tm.copies.evictions.forget(ctx, id)
+	} else if w == nil {
 		return 0, nil
 	}
 	full, withRoom := tm.copies.splitByLowMark(ctx, w.Tier, seg.Size)
@@ -61,7 +64,7 @@ func (tm *tierManager) PromoteIfSpace(ctx context.Context, id fsapi.SegmentID, t
 	}
 	tm.counters.promoted.Add(1)
 	tm.counters.bytesPromoted.Add(uint64(seg.Size))
-	return seg.Size, nil
+	return seg.Size, tm.copies.evictions.forget(ctx, id)
 }
 
 // missingEvictable returns the hottest wanted evictable copy that seg lacks entirely, on tier if that is not "". It

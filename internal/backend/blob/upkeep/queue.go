@@ -35,6 +35,11 @@ type Backlog struct {
 	// is not included in Segments.
 	PendingPaths int
 	PathErr      string // of one whose last attempt failed
+
+	// BehindBytes is the size of the segments whose evictable copy the warm tier lacks and does not get now, for another
+	// reason than that it is full. They are not included in Segments. Only BacklogNow sets these two.
+	BehindBytes  int64
+	BehindReason string // for some of them
 }
 
 // WakeQueue triggers a scan of the queue, after entries were added or a drive returned.

@@ -71,9 +71,9 @@ func (c *pendingCopier) countRechecks(ctx context.Context, b *Backlog) error {
 // backlogWait bounds how long BacklogNow waits for the queue. After a start it reads the whole table, and status must answer meanwhile.
 const backlogWait = 2 * time.Second
 
-// BacklogNow is like Backlog, but includes what was committed before the call. While the queue is still reading many
+// queuedNow is like Backlog, but includes what was committed before the call. While the queue is still reading many
 // changes it may count too little, but it is empty only if none of that is pending.
-func (c *pendingCopier) BacklogNow(ctx context.Context) (Backlog, error) {
+func (c *pendingCopier) queuedNow(ctx context.Context) (Backlog, error) {
 	brief, cancel := context.WithTimeout(ctx, backlogWait)
 	_ = c.queue.sync(brief) // runQueue tries again, and reports the error
 	cancel()

@@ -6,7 +6,6 @@ import (
 	"crypto/md5" //nolint:gosec // the checksum that providers list
 	"crypto/sha256"
 	"encoding/binary"
-	"errors"
 	"io"
 	"maps"
 	"math"
@@ -23,7 +22,7 @@ import (
 // by a hash of their ID, and each scrub takes the arc after that of the last one. So every sample has data of all ages,
 // and no segment is read twice before all others have been read.
 
-// ScrubBudget bounds what scheduled deep scrubs download from each bucket drive and backup place.
+// ScrubBudget bounds what scheduled deep scrubs and catching up download from each bucket drive and backup place.
 type ScrubBudget struct {
 	Sample   float64 // the part of its segments that one scrub reads, from 0 to 1; rounded up to a whole segment
 	Download int64   // bytes in a budgetPeriod, with the copy of the metadata
@@ -92,7 +91,7 @@ type bucketSample struct {
 	log     *scrubLog
 	buckets map[fsapi.DriveID]drive.Info // the recorded ones, which may not be open
 
-	mu      sync.Mutex // guards log.result.Buckets, and the stored sampleStates
+	mu      sync.Mutex // guards log.result.Buckets
 	unsaved bool       // they have findings that the stored log lacks; guarded by mu
 }
 
@@ -144,41 +143,12 @@ func (s *bucketSample) includes(segment fsapi.SegmentID, on fsapi.DriveID) bool 
 	})
 }
 
-// state returns a bucket's state in the current budget period. An unreadable record begins again.
-func (s *bucketSample) state(ctx context.Context, id fsapi.DriveID) (st sampleState, err error) {
-	o := &s.log.scrubber.o
-	if _, err = o.Meta.SettingJSON(ctx, sampleSetting+id.String(), "the sample of a bucket", &st); errors.Is(err, fsapi.Corrupt) {
-		st, err = sampleState{}, nil
-	}
-	if now := o.Clock.Now(); now.Sub(time.UnixMilli(st.Period)).Abs() >= budgetPeriod { // a clock that is set back a little grants nothing
-		st.Period, st.Spent = now.UnixMilli(), 0
-	}
-	return st, err
-}
-
-func (s *bucketSample) store(ctx context.Context, id fsapi.DriveID, st sampleState) error {
-	return s.log.scrubber.o.Meta.PutSettingJSON(ctx, sampleSetting+id.String(), st)
-}
-
-// charge takes bytes from a bucket's budget, unless it would exceed limit then. It does so durably and before the download,
-// so that a server that keeps crashing spends no more.
-func (s *bucketSample) charge(ctx context.Context, id fsapi.DriveID, bytes, limit int64) (bool, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	st, err := s.state(ctx, id)
-	if st.Spent += bytes; err != nil || st.Spent > limit {
-		return false, err
-	}
-	err = s.store(ctx, id, st)
-	return err == nil, err
-}
-
 // admitMetadata reports whether a bucket's copy of the metadata may be read. Half of the budget is kept for segments.
 func (s *bucketSample) admitMetadata(ctx context.Context, d drive.Info, bytes int64) bool {
 	budget := s.log.scrubber.o.ScrubBudget
 	ok := budget.Sample > 0 && budget.Download > 0
 	if ok {
-		ok, _ = s.charge(ctx, d.ID, bytes, budget.bytes(d.ID)/2) // the next write of the log reports an error
+		ok, _ = s.log.scrubber.downloads.charge(ctx, d.ID, bytes, budget.bytes(d.ID)/2) // the next write of the log reports an error
 	}
 	s.update(d, func(b *BucketScrub) { b.MetadataSkipped = !ok })
 	return ok
@@ -214,7 +184,7 @@ func (s *bucketSample) plan(ctx context.Context) error {
 		return err
 	}
 	for _, id := range slices.Sorted(maps.Keys(rings)) {
-		st, err := s.state(ctx, id)
+		st, err := s.log.scrubber.downloads.state(ctx, id)
 		if err != nil {
 			return err
 		}
@@ -261,10 +231,10 @@ func (s *bucketSample) finish(ctx context.Context) (unread int64, err error) {
 		if b.Unreachable = false; b.Planned == 0 {
 			continue
 		}
-		st, err := s.state(ctx, b.Drive)
-		if st.Next = b.Last + 1; err == nil {
-			err = s.store(ctx, b.Drive, st)
-		}
+		_, err := s.log.scrubber.downloads.change(ctx, b.Drive, func(st *sampleState) bool {
+			st.Next = b.Last + 1
+			return true
+		})
 		if err != nil {
 			return 0, err
 		}
@@ -299,16 +269,16 @@ func (s *bucketSample) check(ctx context.Context, p segmentPart, verified fsapi.
 	}
 	if differs && scrub.o.ScrubBudget.Download > 0 {
 		// The sample may have used the budget up, but damage must not wait for the next period. There is one false alarm at most.
-		sc.deep, err = s.charge(ctx, p.drive(), p.size(), math.MaxInt64)
+		sc.deep, err = s.log.scrubber.downloads.charge(ctx, p.drive(), p.size(), math.MaxInt64)
 	} else if sc.deep = false; wanted {
-		sc.deep, err = s.charge(ctx, p.drive(), p.size(), scrub.o.ScrubBudget.bytes(p.drive()))
+		sc.deep, err = s.log.scrubber.downloads.charge(ctx, p.drive(), p.size(), scrub.o.ScrubBudget.bytes(p.drive()))
 	}
 	if err != nil {
 		return err
 	}
 	outcome, err := scrub.scrubPart(ctx, p, sc, r)
 	if err == nil && sc.deep && outcome == partUnchecked { // or the retries would use the budget up
-		_, err = s.charge(ctx, p.drive(), -p.size(), math.MaxInt64)
+		_, err = s.log.scrubber.downloads.charge(ctx, p.drive(), -p.size(), math.MaxInt64)
 	}
 	if err != nil {
 		return err

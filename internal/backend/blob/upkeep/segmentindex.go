@@ -39,6 +39,9 @@ type segmentIndex struct {
 	changes     [classCount]uint64          // counts the changes of members
 	thinLayouts map[string][]fsapi.CopySpec // the wanted copies in classThin, by layoutKey; may have more
 
+	lacking     map[fsapi.SegmentID]lack // those with live data for which lackingCopy is true
+	lackChanges uint64                   // grows when lacking may have changed
+
 	needed     map[fsapi.SegmentID]int64      // see SpaceFreer.SetNeeded
 	garbage    map[fsapi.SegmentID]DriveBytes // dead and expendable bytes
 	garbageSum DriveBytes
@@ -75,6 +78,10 @@ func (x *segmentIndex) read(ctx context.Context, fn func()) error {
 		for c := range x.sets {
 			delete(x.sets[c], id)
 		}
+		if _, ok := x.lacking[id]; ok {
+			delete(x.lacking, id)
+			x.lackChanges++
+		}
 		x.garbageSum.Add(-1, x.garbage[id])
 		delete(x.garbage, id)
 		x.keptSum[x.kept.Load().cause(id)].Add(-1, x.keptDead[id])
@@ -93,6 +100,7 @@ func (x *segmentIndex) rebuild(ctx context.Context) error {
 		return err
 	}
 	x.kept.Store(kept)
+	x.lacking, x.lackChanges = map[fsapi.SegmentID]lack{}, x.lackChanges+1
 	x.keptDead, x.keptSum = map[fsapi.SegmentID]DriveBytes{}, map[meta.QuarantineCause]DriveBytes{}
 	for c := range x.sets {
 		x.sets[c] = map[fsapi.SegmentID]int64{}
@@ -115,6 +123,10 @@ func (x *segmentIndex) classify(s meta.SegmentUse) {
 	}
 	if due, ok := x.expiry(&s.Segment); ok {
 		add(classEvictable, due)
+	}
+	if w, lacks := lackingCopy(&s.Segment); lacks && s.LiveBytes > 0 {
+		x.lacking[s.ID] = newLack(&s.Segment, w)
+		x.lackChanges++
 	}
 	if x.kept.Load().has(s.ID) {
 		x.countKept(&s)

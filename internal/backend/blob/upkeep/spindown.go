@@ -124,6 +124,23 @@ func (b *spindownBatcher) isAwake(tier string, now time.Time) bool {
 	return t.windowOpen || slept < b.awakeFor
 }
 
+// wasUsed is isAwake for work that is no reason to wake a tier.
+func (b *spindownBatcher) wasUsed(tier string, now time.Time) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	t := b.batchFor(tier)
+	return t.windowOpen || isRecent(now, t.woken, b.awakeFor)
+}
+
+// noteAwake records that the drives of some tiers have just been used.
+func (b *spindownBatcher) noteAwake(now time.Time, tiers ...string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, tier := range tiers {
+		b.batchFor(tier).woken = now
+	}
+}
+
 // tierSpinsDown reports whether a tier has writable drives and all of them spin down.
 func (m *copyManager) tierSpinsDown(tier string) bool {
 	some := false

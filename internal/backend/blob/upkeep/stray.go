@@ -103,7 +103,7 @@ func (gc *collector) proveStrayUnneeded(ctx context.Context, p *adopt.Part, seg 
 			}
 		}
 	}
-	if err := gc.copies.verifyPinned(ctx, seg, -1); err != nil {
+	if err := gc.copies.verifyPinned(ctx, seg); err != nil {
 		return err
 	}
 	if err := gc.o.Meta.Sync(ctx); err != nil { // it can take long, so the last check follows it

@@ -135,6 +135,7 @@ func (tm *tierManager) runTiering(ctx context.Context) {
 		if _, err := tm.TierOnce(ctx); err != nil && ctx.Err() == nil {
 			tm.o.Log.Error("tiering failed; it will be retried on schedule", "err", err)
 		}
+		chans.Wake(tm.catchUp.kick)
 		if now := tm.o.Clock.Now(); now.Sub(saved) >= tm.o.Tiering.SaveEvery {
 			saved = now
 			if err := tm.SaveHeat(ctx); err != nil && ctx.Err() == nil {
@@ -265,7 +266,6 @@ func (t *Tiering) evictionTime(s *fsapi.Segment, w fsapi.CopySpec) time.Time {
 
 // tryEvict calls Evict and logs a failure. On success it increments both r.Evicted and count.
 func (tm *tierManager) tryEvict(ctx context.Context, s *fsapi.Segment, tier string, r *TierReport, count *int) {
-	tm.demote(ctx, s, tier)
 	err := tm.copies.Evict(ctx, s.ID, tier)
 	switch {
 	case err == nil:

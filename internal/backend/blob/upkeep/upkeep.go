@@ -9,19 +9,19 @@
 // cancelled. Short periodic steps are not recorded. They follow changes (segmentIndex, pendingQueue) and scan nothing,
 // so that an idle store costs the same at any size.
 //
-// Run starts ten goroutines and waits for them: two pack the journal, and one each runs periodic GC, tiering, the
-// pending queue, merges before uploads, rechecks, urgent orphan sweeps, the scheduler and the job runner. Each job has its own
-// goroutine. Each lane of the queue, moves and rewrites each use up to Copiers more.
+// Run starts twelve goroutines and waits for them: two pack the journal, and one each runs periodic GC, tiering, catching up, the
+// pending queue, merges before uploads, rechecks, urgent orphan sweeps, complete points, the scheduler and the job runner. Each
+// job has its own goroutine. Each lane of the queue, moves and rewrites each use up to Copiers more.
 //
 // Each component serializes its work with its mu; defragmentation uses the compactor's. The lock order is
 //
 //	reencryptor.mu, rechecker.mu, or collector.dueMu and then collector.sweepMu
-//	one other component's mu, or migrator.moveLocks of a segment
-//	pointKeeper.stepMu
-//	copyManager.filling of a segment's copy, and then of its download
+//	one other component's mu, catchUp.running, or migrator.moveLocks of a segment
+//	pointKeeper.stepMu, or copyManager.filling of a segment's copy, and then of its download
 //	one segment lock (see segmentLocks), or copyManager.wantMu
 //	segmentIndex.mu or pendingQueue.syncMu
-//	leaves: limiters, pendingQueue, driveTracker, tierState, spindownBatcher, gatherSet, commitSet, job.Runner
+//	leaves: limiters, pendingQueue, driveTracker, tierState, spindownBatcher, gatherSet, commitSet, job.Runner,
+//	catchUp.mu, evictionLog, downloadLedger, measurements
 package upkeep
 
 import (
@@ -161,7 +161,7 @@ type Options struct {
 	// ScrubMeta verifies and repairs the metadata and the small objects that open the store, as the first step of a scrub of
 	// all drives; nil: nothing does. It returns its findings, which have no segment. A deep one reads the copies that mayRead admits.
 	ScrubMeta func(ctx context.Context, deep bool, mayRead func(d drive.Info, bytes int64) bool) ([]BadPart, error)
-	// ScrubBudget bounds what scheduled deep scrubs download; zero: nothing.
+	// ScrubBudget bounds what scheduled deep scrubs and catching up download; zero: nothing.
 	ScrubBudget ScrubBudget
 
 	// MustKeep reports whether a dead segment must not be deleted yet. It must be fast. Nil: none is retained.
@@ -343,6 +343,7 @@ func (u *Upkeep) Run(ctx context.Context) {
 	wg.Go(func() { u.runDueSweeps(ctx) })
 	wg.Go(func() { u.Points.run(ctx) })
 	wg.Go(func() { u.runTiering(ctx) })
+	wg.Go(func() { u.catchUp.run(ctx) })
 	wg.Go(func() { u.runScheduler(ctx) })
 	wg.Go(func() { u.Runner.Run(ctx) })
 	wg.Wait()
