@@ -64,6 +64,7 @@ type engine struct {
 	isFollower bool // batches come from another engine, and versions is not maintained
 	recovers   bool // store is a Recoverer
 	syncGroup  syncGroup
+	mirror     atomic.Pointer[Mirror]
 	txs        sync.Pool // *tx
 	views      sync.Pool // *view
 
@@ -360,7 +361,9 @@ func (e *engine) syncStore() error {
 		return err
 	}
 	head := e.history.head.Load()
-	if err := e.store.Sync(); err != nil {
+	awaitMirror := e.beginMirror(head)
+	err := e.store.Sync()
+	if awaitMirror(); err != nil {
 		return e.failWrites(err)
 	}
 	e.syncs.Add(1)

@@ -104,6 +104,7 @@ func (e *engine) recoverLog() bool {
 		return false
 	}
 	e.syncs.Add(1)
+	e.beginMirror(e.history.head.Load())()
 	e.history.markDurable(e.history.head.Load())
 	e.recovery.cause.Store(nil)
 	return true

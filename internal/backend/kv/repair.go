@@ -103,6 +103,7 @@ func (e *engine) catchUpAndInstall(ctx context.Context, r Replacement, end Posit
 	if err := r.Install(); err != nil {
 		return err
 	}
+	e.beginMirror(head)()
 	e.history.markDurable(head)
 	return nil
 }
