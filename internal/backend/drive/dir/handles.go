@@ -8,7 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// handles is an LRU cache of files that are open for reading. It is safe for concurrent use, and nil is an empty one.
+// handles is an LRU cache of files that are open for reading, and of open logs. It is safe for concurrent use, and nil is an empty one.
 type handles struct {
 	mu     sync.Mutex
 	byName lru.Cache[string, *handle] // guarded by mu
@@ -69,7 +69,7 @@ func (x *handle) evict() {
 // release drops a reference, and closes the file with the last one.
 func (x *handle) release() {
 	if x.refs.Add(-1) == 0 {
-		x.file.Close() // opened for reading: there is nothing to lose
+		x.file.Close() // nothing is unsynced
 	}
 }
 

@@ -299,6 +299,7 @@ func (d *Drive) remove(name string) error {
 	}
 	defer d.lockName(name, writing)()
 	d.handles().invalidate(name) // close it first, or NFS would silly-rename it
+	d.handles().invalidate(writeHandleKey(name))
 	err = osfs.RemoveSeen(d.fs, d.file(name))
 	d.handles().invalidate(name)
 	if err == nil {
