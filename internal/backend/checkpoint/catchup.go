@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv"
-	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/retrybudget"
 )
@@ -157,7 +157,7 @@ func (j *catchUpPass) list(ctx context.Context) error {
 		if measure {
 			measured, _ = p.d.Capacity(ctx) // zero: not known
 		}
-		pins, err = listBlobs(ctx, p.d, func(o blobID, size int64) { found[o] = storedBlob{size: size} })
+		pins, _, err = listBlobs(ctx, p.d, func(o blobID, size int64) { found[o] = storedBlob{size: size} })
 		return err
 	})
 	if err != nil {
@@ -401,32 +401,16 @@ func (j *catchUpPass) deleteBlobs(ctx context.Context, list []blobID) error {
 	return j.unlocked(func() error { return drive.DeleteMany(ctx, j.p.d, names) })
 }
 
-// putKeyring updates the drive's two copies of the keyring. An unknown copy is salvaged first.
+// putKeyring updates the drive's two copies of the keyring.
 func (j *catchUpPass) putKeyring(ctx context.Context) error {
 	o, p, was, epoch := &j.s.o, j.p, j.p.keyring, j.s.epoch
 	if o.Keyring == nil {
 		return nil
 	}
 	var now []byte
-	err := j.unlocked(func() error {
-		if was == "" && o.SalvageKeys != nil {
-			copies, err := readKeyrings(ctx, []drive.Drive{p.d})
-			if fsapi.IsInaccessible(err) { // it may be intact, and have keys that no other has (D28)
-				return err
-			}
-			for _, found := range copies {
-				if err := o.SalvageKeys(ctx, found); err != nil {
-					return err
-				}
-			}
-		}
-		if now = o.Keyring(); now == nil || was == string(now) {
-			return nil
-		}
-		if err := p.d.Replace(ctx, nameKeyring, now); err != nil {
-			return err
-		}
-		return p.d.Replace(ctx, nameKeyring+ditto.Suffix, now) // after a failure, the next pass writes both
+	err := j.unlocked(func() (err error) {
+		now, err = j.s.writeKeyring(ctx, p.d, was)
+		return err
 	})
 	if err == nil && epoch == j.s.epoch { // a new epoch distrusts the copy
 		p.keyring = string(now)
@@ -434,15 +418,17 @@ func (j *catchUpPass) putKeyring(ctx context.Context) error {
 	return err
 }
 
-// listBlobs calls fn for every checkpoint and group on a drive, with its size. It returns the drive's pins.
-func listBlobs(ctx context.Context, d drive.Drive, fn func(blobID, int64)) (pins []pin, err error) {
+// listBlobs calls fn for every checkpoint and group on a drive, with its size. It returns the drive's pins, and whether it has
+// mirror files.
+func listBlobs(ctx context.Context, d drive.Drive, fn func(blobID, int64)) (pins []pin, mirrors bool, err error) {
 	err = d.List(ctx, Prefix, "", func(b drive.Blob) error {
 		if o, ok := parseName(b.Name); ok {
 			fn(o, b.Size)
 		} else if p, ok := parsePin(b.Name); ok {
 			pins = append(pins, p)
 		}
+		mirrors = mirrors || strings.HasPrefix(b.Name, prefixMirror)
 		return nil
 	})
-	return pins, err
+	return pins, mirrors, err
 }

@@ -30,6 +30,16 @@
 // An epoch with batches that the engine lacks is pinned, and outlasts these limits: see Pin. A Shipper takes all of meta/ for
 // its own store's, so the blobs of a drive's previous owner must leave first: see SetAside.
 //
+// # The mirror
+//
+// Groups follow the engine by seconds. A Mirror closes that window on some directory drives: each sync of the engine also appends its
+// batches to mirror files there, and waits for both. Readers apply them after the last group. A file is reused or deleted only when the
+// groups on the same drive have its batches. A drive that fails, or hangs for Options.StragglerTimeout, is replaced by another if there
+// is one; otherwise syncs go on without it, as those of a degraded RAID 1 do.
+//
+// The Shipper syncs the engine while it holds logMu, so the Mirror's writes never take that lock. Each runs in a goroutine that Close
+// does not wait for.
+//
 // # Downloads
 //
 // A checkpoint in a bucket is read back, and a drive may catch up from a bucket. Both are charged to that drive's
@@ -44,5 +54,7 @@
 //
 //	Shipper.checkpointMu   one checkpoint at a time
 //	Shipper.logMu          the state of the log and of the drives; released while blobs are written
+//	Mirror.mu              the drives that a sync waits for
+//	mirrorSweeper.mu       the mirror files in use
 //	Shipper.mu             the published Status
 package checkpoint

@@ -35,7 +35,7 @@ func (g *Gap) String() string {
 
 // findGap returns the gap at which a restore has stopped, or nil if it has reached the end or r.until.
 func (r *restorer) findGap() *Gap {
-	g := &Gap{After: Position{Epoch: r.Epoch, Seq: r.Seq, Stamp: r.Stamp}, Epoch: r.Epoch}
+	g := &Gap{After: Position{Epoch: r.Epoch, Seq: r.Seq, Stamp: r.Stamp}, Epoch: r.Epoch, Last: r.mirrorGapEnd}
 	newest := r.until == math.MaxUint64 // otherwise later checkpoints were passed over on purpose
 	if newest {
 		g.Epoch = r.catalog.highestEpoch
@@ -73,6 +73,6 @@ func (g *Gap) Later(drives []drive.Drive, storeKey []byte) kv.Source {
 				return err
 			}
 		}
-		return ctx.Err()
+		return r.salvageMirrored(ctx, g.After)
 	}
 }

@@ -21,8 +21,8 @@ type Position struct {
 	Stamp clock.Stamp `json:"stamp,string"`
 }
 
-// Head returns the last batch that one drive has; zero if it has no checkpoint. It lists the
-// drive and reads one header, or earlier ones if that is damaged. The drive must belong to the store.
+// Head returns the last batch that one drive has; zero if it has no checkpoint. It lists the drive, and reads its mirror files
+// and one header, or earlier ones if that is damaged. The drive must belong to the store.
 func Head(ctx context.Context, d drive.Drive, storeKey []byte) (Position, error) {
 	return readCatalog(ctx, []drive.Drive{d}).head(ctx, storeKey)
 }
@@ -34,6 +34,22 @@ func NewestStamp(ctx context.Context, drives []drive.Drive, storeKey []byte) (cl
 }
 
 func (c *catalog) head(ctx context.Context, storeKey []byte) (Position, error) {
+	head, err := c.shippedHead(ctx, storeKey)
+	if err != nil || head.Stamp == 0 {
+		return head, err
+	}
+	later, err := c.mirroredAfter(ctx, storeKey, head)
+	if err != nil {
+		return Position{}, err
+	}
+	if n := len(later); n > 0 {
+		head.Seq, head.Stamp = later[n-1].Seq, later[n-1].Stamp
+	}
+	return head, nil
+}
+
+// shippedHead is head without the mirror files.
+func (c *catalog) shippedHead(ctx context.Context, storeKey []byte) (Position, error) {
 	errs := slices.Clone(c.errs)
 	log := c.currentLog()
 	for i := len(log) - 1; i >= 0 && len(errs) == 0; i-- {
@@ -67,10 +83,9 @@ func UnchangedSince(ctx context.Context, d drive.Drive, storeKey []byte, from, h
 	if from.Epoch != head.Epoch {
 		return false
 	}
-	chain, end := chainFrom(from.Seq, readCatalog(ctx, []drive.Drive{d}).groupsOf(from.Epoch))
-	if end != head.Seq {
-		return false
-	}
+	c := readCatalog(ctx, []drive.Drive{d})
+	chain, end := chainFrom(from.Seq, c.groupsOf(from.Epoch))
+	shipped := from
 	check := func(b kv.Batch) error {
 		if b.Seq > from.Seq && slices.ContainsFunc(b.Ops, func(op kv.Op) bool { return matters(op.Key) }) {
 			return errChanged
@@ -78,11 +93,14 @@ func UnchangedSince(ctx context.Context, d drive.Drive, storeKey []byte, from, h
 		return nil
 	}
 	for _, id := range chain {
-		if r, err := openBlob(ctx, d, id, storeKey); err != nil || r.forEachBatch(ctx, check) != nil {
+		r, err := openBlob(ctx, d, id, storeKey)
+		if err != nil || r.forEachBatch(ctx, check) != nil {
 			return false
 		}
+		shipped.Seq, shipped.Stamp = id.last, r.stamp
 	}
-	return true
+	later, err := c.mirroredAfter(ctx, storeKey, shipped)
+	return err == nil && end+kv.Seq(len(later)) == head.Seq && !slices.ContainsFunc(later, func(b kv.Batch) bool { return check(b) != nil })
 }
 
 var errChanged = errors.New("a key was changed")

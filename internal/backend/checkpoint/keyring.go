@@ -44,6 +44,35 @@ func readKeyrings(ctx context.Context, drives []drive.Drive) ([][]byte, error) {
 	return nil, errors.Join(errs...)
 }
 
+// writeKeyring replaces both copies on a drive, unless was is the current keyring, which it returns. was is "" if the drive's copy is
+// not known: that is salvaged first. The Mirror calls it too, so calls take turns, or an older keyring could replace a newer one.
+func (s *Shipper) writeKeyring(ctx context.Context, d drive.Drive, was string) (now []byte, err error) {
+	v, _ := s.keyringLocks.LoadOrStore(d.Info().ID, make(chan struct{}, 1))
+	mu := v.(chan struct{})
+	if err := lock(ctx, mu); err != nil {
+		return nil, err
+	}
+	defer unlock(mu)
+	if was == "" && s.o.SalvageKeys != nil {
+		copies, err := readKeyrings(ctx, []drive.Drive{d})
+		if fsapi.IsInaccessible(err) { // it may be intact, and have keys that no other has (D28)
+			return nil, err
+		}
+		for _, found := range copies {
+			if err := s.o.SalvageKeys(ctx, found); err != nil {
+				return nil, err
+			}
+		}
+	}
+	if now = s.o.Keyring(); now == nil || was == string(now) {
+		return now, nil
+	}
+	if err := d.Replace(ctx, nameKeyring, now); err != nil {
+		return nil, err
+	}
+	return now, d.Replace(ctx, nameKeyring+ditto.Suffix, now) // after a failure, the next call writes both
+}
+
 // VerifyKeyring checks both copies of the keyring on a drive. It returns fsapi.Corrupt if one is damaged or, once shipped
 // says that they were written, missing, older than that or refused by valid. It may run concurrently with a Shipper.
 func VerifyKeyring(ctx context.Context, d drive.Drive, shipped Status, valid func([]byte) bool) error {

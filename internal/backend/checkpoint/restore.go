@@ -108,6 +108,9 @@ type restorer struct {
 	onePass     bool // the checkpoint is not verified before it is applied
 	catalog     *catalog
 	unavailable bool // a checkpoint could not be read, and may be intact
+
+	mirrored     *mirroredBatches // nil until the groups have ended
+	mirrorGapEnd kv.Seq           // the last batch that damage to a mirror file hides; 0: none
 }
 
 func (r *restorer) addProblem(format string, args ...any) {
@@ -169,12 +172,15 @@ func (r *restorer) applyCheckpoint(ctx context.Context, d drive.Drive, id blobID
 	return b.forEachBatch(ctx, r.apply)
 }
 
-// applyGroups applies groups (blobs of consecutive batches) while there is one that holds the next batch.
+// applyGroups applies groups (blobs of consecutive batches) and mirror files while one of them holds the next batch.
 func (r *restorer) applyGroups(ctx context.Context) error {
 	groups := r.catalog.groupsOf(r.Epoch)
 	slices.SortFunc(groups, func(a, b blobID) int { return cmp.Compare(b.last, a.last) }) // the furthest first
 	for {
 		more, err := r.applyNextGroup(ctx, groups)
+		if err == nil && !more {
+			more, err = r.applyMirrored(ctx)
+		}
 		if err != nil {
 			return err
 		}

@@ -20,6 +20,7 @@ type catalog struct {
 	locations    map[blobID][]drive.Drive
 	sizes        map[blobID]int64
 	highestEpoch uint64
+	mirrors      []drive.Drive // those with mirror files
 	errs         []error
 }
 
@@ -27,11 +28,14 @@ type catalog struct {
 func readCatalog(ctx context.Context, drives []drive.Drive) *catalog {
 	c := &catalog{locations: map[blobID][]drive.Drive{}, sizes: map[blobID]int64{}}
 	for _, d := range slices.SortedStableFunc(slices.Values(drives), compareReadCost) {
-		_, err := listBlobs(ctx, d, func(id blobID, size int64) {
+		_, mirrors, err := listBlobs(ctx, d, func(id blobID, size int64) {
 			c.locations[id] = append(c.locations[id], d)
 			c.sizes[id] = max(c.sizes[id], size) // a shorter copy is truncated
 			c.highestEpoch = max(c.highestEpoch, id.epoch)
 		})
+		if mirrors {
+			c.mirrors = append(c.mirrors, d)
+		}
 		if err != nil {
 			c.errs = append(c.errs, fsapi.Wrap(fsapi.KindOf(err), err, "list drive "+d.Info().Name))
 		}

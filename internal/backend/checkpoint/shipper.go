@@ -179,6 +179,8 @@ type Shipper struct {
 	status Status // guarded by mu
 
 	newEpochReason atomic.Pointer[string] // set by RequestNewEpoch
+	mirror         atomic.Pointer[Mirror] // set by StartMirror
+	keyringLocks   sync.Map               // a chan struct{} by fsapi.DriveID, held while its keyring is written
 }
 
 // storedGroup is a group of the log.
@@ -227,6 +229,7 @@ func New(o Options) (*Shipper, error) {
 
 // Close cancels all drive calls and waits for them to return. Run must have returned. Only Status may be called afterwards.
 func (s *Shipper) Close() {
+	s.mirror.Load().close()
 	s.stop()
 	s.jobs.Wait()
 }
@@ -261,6 +264,15 @@ func (s *Shipper) Backup(ctx context.Context) error {
 // ReplaceLog is like Flush, but also replaces the log and its history with a fresh checkpoint, so that deleted metadata no
 // longer remains on the drives. Unavailable drives keep their copies, and pinned epochs stay.
 func (s *Shipper) ReplaceLog(ctx context.Context) error {
+	if err := s.replaceGroups(ctx); err != nil {
+		return err
+	}
+	mirror := s.mirror.Load()
+	mirror.releaseFiles() // those with batches that came meanwhile are deleted after the next group
+	return mirror.sweep(ctx)
+}
+
+func (s *Shipper) replaceGroups(ctx context.Context) error {
 	if err := lock(ctx, s.logMu); err != nil {
 		return err
 	}

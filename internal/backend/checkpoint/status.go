@@ -45,11 +45,16 @@ type DriveStatus struct {
 	lagSince, busySince time.Time // as in driveState
 }
 
-// Status returns the last published status. It does no I/O.
-func (s *Shipper) Status() Status {
+// published returns the last published status, which must not be changed.
+func (s *Shipper) published() Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	st := s.status
+	return s.status
+}
+
+// Status returns the last published status. It does no I/O.
+func (s *Shipper) Status() Status {
+	st := s.published()
 	st.Drives = slices.Clone(st.Drives)
 	slow := 2 * s.o.StragglerTimeout
 	for i := range st.Drives {
