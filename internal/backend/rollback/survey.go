@@ -67,6 +67,8 @@ type Survey struct {
 	Newest func(ctx context.Context, drives []drive.Drive) (clock.Stamp, error)
 	// Unknown reports whether d has a segment that is newer than after and unknown to the metadata.
 	Unknown func(ctx context.Context, d drive.Drive, after time.Time) (bool, error)
+	// LostDurable reports whether d proves that the local metadata once had later changes on its disk. It may be nil.
+	LostDurable func(ctx context.Context, d drive.Drive) bool
 }
 
 // uploadTime bounds the time from the start of a segment's upload to the batch that records it.
@@ -84,7 +86,7 @@ func (s *Survey) Plan(ctx context.Context) Plan {
 	}
 	reachable := s.where(func(d DriveState) bool { return d.Drive != nil })
 	// A copy of a running server's metadata may lack changes that no generation covers yet.
-	copied := run.ID != "" && !run.Clean && (run.Restored || run.Dir != s.Dir)
+	copied := run.ID != "" && !run.Clean && (run.Restored || run.Dir != s.Dir || s.lostDurable(ctx, reachable))
 	if len(reachable) > 0 && (len(newer) > 0 || copied || run.ID == "") {
 		concerned := reachable
 		if len(newer) > 0 {
@@ -120,6 +122,10 @@ func (s *Survey) Plan(ctx context.Context) Plan {
 		}
 	}
 	return Plan{Uncertain: true}
+}
+
+func (s *Survey) lostDurable(ctx context.Context, reachable []DriveState) bool {
+	return s.LostDurable != nil && slices.ContainsFunc(reachable, func(d DriveState) bool { return s.LostDurable(ctx, d.Drive) })
 }
 
 // continued reports whether the history on the newer drives descends from the local metadata, so that rolling

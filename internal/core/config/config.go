@@ -348,6 +348,7 @@ type Journal struct {
 	Max     Size          `toml:"max" doc:"An fsync of up to this much data, after compression and encryption, goes to the journal. A larger one writes a segment. 0: the default."`
 	Pack    Size          `toml:"pack" doc:"Size at which the journal is packed into segments. While files are being written it may grow to 4 times this size."`
 	PackAge time.Duration `toml:"pack_age" doc:"Age at which the journal is packed even if it is smaller."`
+	Mirror  bool          `toml:"mirror" doc:"Where a policy's first copy survives a dead disk, as hot:2 does, fsync also waits until enough of those drives have the new metadata and journal. false: the drives get them after backup.age, so losing the disk of the data directory loses the newest names and small writes."`
 }
 
 // Segment is [segment].
@@ -464,7 +465,7 @@ func Default() Config {
 		Cache:   Cache{Chunks: 128 << 20, Metadata: 64 << 20, Inodes: 50_000},
 		Read:    Read{Ahead: 32 << 20, Prefetch: 64 << 20, OutageWait: 5 * time.Minute},
 		Write:   Write{Dirty: 256 << 20, FlushAge: time.Second, Flushers: 2, Inline: 2 << 10},
-		Journal: Journal{Max: 512 << 10, Pack: 32 << 20, PackAge: 5 * time.Minute},
+		Journal: Journal{Max: 512 << 10, Pack: 32 << 20, PackAge: 5 * time.Minute, Mirror: true},
 		Segment: Segment{Size: 64 << 20},
 		Tiering: Tiering{
 			High: 0.9, Low: 0.8, RecencyWeight: 86400, FrequencyWeight: 1, MinAge: 10 * time.Minute,

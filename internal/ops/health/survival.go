@@ -218,7 +218,7 @@ func (in *survivalInput) addMetadata(counted kv.Seq) {
 	if !in.Backups.Started() {
 		return
 	}
-	shipped := in.Backups.Status()
+	shipped, mirrored := in.Backups.Status(), in.addMirror()
 	for _, d := range shipped.Drives {
 		at, there := in.drives[d.ID]
 		if b := in.Backups.Find("", d.ID); b != nil {
@@ -231,9 +231,25 @@ func (in *survivalInput) addMetadata(counted kv.Seq) {
 		}
 		// After a write has timed out, the drive still has its previous copy.
 		if there && (d.Err == nil || d.Behind && d.Seq > 0 && fsapi.KindOf(d.Err) == fsapi.TimedOut) {
+			d.Seq = max(d.Seq, mirrored[d.ID])
 			s.Metadata = append(s.Metadata, survival.MetadataCopy{Place: at, Current: shipped.HasBase && !d.Behind && d.Seq >= max(durable, counted)})
 		}
 	}
+}
+
+// addMirror notes why the log is not mirrored, and returns checkpoint.MirrorStatus.Drives.
+func (in *survivalInput) addMirror() map[fsapi.DriveID]kv.Seq {
+	mirror, ok := in.Backups.Mirror()
+	switch {
+	case !ok || len(mirror.Drives) > 0:
+	case !in.Config.Journal.Mirror:
+		in.store.Unmirrored = "journal.mirror is off"
+	case mirror.Err != nil:
+		in.store.Unmirrored = "the log cannot be mirrored to " + strings.ReplaceAll(mirror.Err.Error(), "\n", "; ")
+	default:
+		in.store.Unmirrored = "to mirror the log, the first tier needs a writable drive on another disk of this server that does not spin down"
+	}
+	return mirror.Drives
 }
 
 // addFailures adds one scenario for the loss of each disk, machine, rack and site.

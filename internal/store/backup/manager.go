@@ -65,7 +65,9 @@ func New(o Options) *Manager {
 // Start prepares Run, Flush, Renew and Status. restored says that the metadata was restored since it
 // was last served, so that the copies begin a new history.
 func (b *Manager) Start(restored bool) (err error) {
-	b.copies, err = b.newCopier(restored)
+	if b.copies, err = b.newCopier(restored); err == nil {
+		b.startMirror()
+	}
 	return err
 }
 

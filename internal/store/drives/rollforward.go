@@ -94,7 +94,7 @@ func (g *Guard) begin(ctx context.Context, recs []meta.DriveRecord, tool bool) e
 	}
 	asOf := cmp.Or(run.AsOf, g.o.OpenedAt)
 	plan := (&rollback.Survey{
-		Ledger: g.ledger, Dir: g.self.Dir, AsOf: asOf, Drives: seen, Unknown: g.hasUnknown,
+		Ledger: g.ledger, Dir: g.self.Dir, AsOf: asOf, Drives: seen, Unknown: g.hasUnknown, LostDurable: g.lostDurable,
 		Newest: func(ctx context.Context, drives []drive.Drive) (clock.Stamp, error) {
 			return checkpoint.NewestStamp(ctx, drives, n.Keys.StoreKey())
 		},

@@ -97,6 +97,8 @@ type Store struct {
 	Points []Point
 	// Now is when the state was taken. Its location is that of the times in texts.
 	Now time.Time
+	// Unmirrored says why fsync waits only for DataDir; "" if it also waits for another disk, or the log is not in DataDir.
+	Unmirrored string
 	// NoKit says that no up-to-date recovery kit is known to be saved.
 	NoKit bool
 	// FailedDrill is a drill that found less than the records promise, and has not passed since; nil: there is none.

@@ -54,6 +54,8 @@ func (s *Store) verdict(f *Failure, cost *api.SurvivalFailure) *api.Verdict {
 		return set(api.OutcomeUnknown, notKnown, cost.Why)
 	case f.Unreadable.Segments > 0:
 		set(api.OutcomePending, "only the newest files are lost", size(f.Unreadable)+" are still being copied"+s.describePoint(f))
+	case s.losesSynced(f):
+		set(api.OutcomePending, lastMoments, s.reasonPrefix(f)+"the newest names and small writes would be missing: "+s.Unmirrored)
 	case !cost.Survives:
 		set(api.OutcomePending, lastMoments, "the newest changes are still being copied")
 	case cost.LosesDataDir && !s.Voters && f.Kind != api.LossDisk:
@@ -73,6 +75,12 @@ func (s *Store) verdict(f *Failure, cost *api.SurvivalFailure) *api.Verdict {
 		addPendingLoss(v, &withKit)
 	}
 	return v
+}
+
+// losesSynced reports whether a disk failure would lose the next fsync, although the first copy of its data survives one (D34).
+func (s *Store) losesSynced(f *Failure) bool {
+	return s.Unmirrored != "" && f.Kind == api.LossDisk && f.takes(s.DataDir) &&
+		slices.ContainsFunc(s.Policies, func(p Policy) bool { return len(p.Copies) > 0 && p.Copies[0].FaultTolerance() > 0 })
 }
 
 // sparesEvictable reports whether a disk failure leaves a tier with evictable copies, which new files have.
