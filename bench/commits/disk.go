@@ -15,10 +15,7 @@ import (
 	"github.com/strakefs/strake/bench/rig"
 )
 
-const (
-	diskBytes = 64 << 30 // sparse
-	flushTime = 8 * time.Millisecond
-)
+const diskBytes = 64 << 30 // sparse
 
 // slowImage is a disk image that serves one write or cache flush at a time, as a hard disk without a command queue does.
 // A control group's limit would not do: it exempts the file system's journal, and works in slices of 100 ms.
@@ -26,24 +23,26 @@ type slowImage struct {
 	fs.Inode
 	file    *os.File
 	rate    float64 // bytes per second
+	flush   time.Duration
 	busy    sync.Mutex
 	written atomic.Int64 // bytes
 }
 
-// mountSlowDisk mounts an ext4 on such an image at dir/disk.
-func (t *turn) mountSlowDisk(ctx context.Context) error {
-	file, err := os.Create(t.dir + "/image")
+// mountSlowDisk mounts an ext4 on such an image at dir/name.
+func (t *turn) mountSlowDisk(ctx context.Context, name string) error {
+	disk := t.dir + "/" + name
+	file, err := os.Create(disk + ".image")
 	if err != nil {
 		return err
 	}
 	t.cleanup(func() { _ = file.Close() })
-	if err := errors.Join(file.Truncate(diskBytes), rig.Commands(ctx, "mkdir "+t.dir+"/slow "+t.dir+"/disk",
+	if err := errors.Join(file.Truncate(diskBytes), rig.Commands(ctx, "mkdir "+disk+".slow "+disk,
 		"mkfs.ext4 -q -E nodiscard,assume_storage_prezeroed=1 "+file.Name())); err != nil {
 		return err
 	}
-	root, image := &fs.Inode{}, &slowImage{file: file, rate: t.diskMB * 1e6}
+	root, image := &fs.Inode{}, &slowImage{file: file, rate: t.diskMB * 1e6, flush: t.flush}
 	t.sent = func() (int64, error) { return image.written.Load(), nil }
-	_, err = fs.Mount(t.dir+"/slow", root, &fs.Options{
+	_, err = fs.Mount(disk+".slow", root, &fs.Options{
 		MountOptions: fuse.MountOptions{DirectMount: true, MaxWrite: 1 << 20},
 		OnAdd: func(ctx context.Context) {
 			root.AddChild("image", root.NewPersistentInode(ctx, image, fs.StableAttr{}), false)
@@ -52,9 +51,9 @@ func (t *turn) mountSlowDisk(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	t.unmountLater("slow")
-	t.unmountLater("disk")
-	return rig.Commands(ctx, "mount -o loop "+t.dir+"/slow/image "+t.dir+"/disk")
+	t.unmountLater(name + ".slow")
+	t.unmountLater(name)
+	return rig.Commands(ctx, "mount -o loop "+disk+".slow/image "+disk)
 }
 
 func (d *slowImage) occupy(duration time.Duration) {
@@ -89,6 +88,6 @@ func (d *slowImage) Write(_ context.Context, _ fs.FileHandle, p []byte, off int6
 
 // Fsync implements fs.NodeFsyncer.
 func (d *slowImage) Fsync(context.Context, fs.FileHandle, uint32) syscall.Errno {
-	d.occupy(flushTime)
+	d.occupy(d.flush)
 	return 0
 }

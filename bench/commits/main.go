@@ -1,4 +1,5 @@
-// Command commits measures SQLite's commits on slow storage, alone and beside a large copy. See ../README.md.
+// Command commits measures SQLite's commits on slow storage, alone and beside a large copy, and the cost of the mirrored log.
+// See ../README.md.
 //
 // It owns: the slow line and disk, the workloads and their bar. It must not know Strake but by its command line.
 package main
@@ -25,7 +26,8 @@ type options struct {
 	copies         int
 	fileSize       string // in the syntax of split(1)
 	idle, loaded   time.Duration
-	remote         bool
+	remote, mirror bool
+	flush          time.Duration
 	parent, config string
 }
 
@@ -39,6 +41,8 @@ func main() {
 	})
 	flag.IntVar(&o.lineMbit, "line", 24, "Mbit/s of the uplink, and of the rate limit")
 	flag.Float64Var(&o.diskMB, "disk", 40, "MB/s that the disk writes")
+	flag.DurationVar(&o.flush, "flush", 8*time.Millisecond, "time that the disk takes to flush its cache")
+	flag.BoolVar(&o.mirror, "mirror", false, "measure what journal.mirror costs, instead")
 	flag.IntVar(&o.copies, "copies", 1, "copies that run at once")
 	flag.StringVar(&o.fileSize, "size", "100G", "size of each copied file, such as 500K or 5M")
 	flag.DurationVar(&o.idle, "idle", 30*time.Second, "how long to commit on the idle store")
@@ -67,6 +71,9 @@ type workload struct {
 }
 
 func (o *options) run(ctx context.Context) (missed bool, err error) {
+	if o.mirror {
+		return o.measureMirror(ctx)
+	}
 	fmt.Println("| seconds | idle p50 | idle p99 | loaded p50 | loaded p99 | p99 ratio | bar | | loaded commits | MB/s stored |")
 	fmt.Println("|---|--:|--:|--:|--:|--:|--:|---|--:|--:|")
 	for _, s := range []storage{slowLine, rateLimit, slowDisk} {

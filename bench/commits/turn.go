@@ -120,7 +120,7 @@ func (t *turn) startStore(ctx context.Context, s storage) (err error) {
 	args := []string{"serve", "--data", data, "--config", t.config, "--listen", serverAddress}
 	var key rig.Key
 	if s == slowDisk {
-		err = t.mountSlowDisk(ctx)
+		err = t.mountSlowDisk(ctx, "disk")
 	} else {
 		key, err = t.startBucket(ctx, s)
 		args = append(args, "--bucket", "s3://load/store?path-style=true&endpoint=http://"+providerAddress+":"+rig.S3Port)
