@@ -26,7 +26,7 @@ type clusterCmd struct {
 	Auto     clusterAutoCmd     `cmd:"" help:"Have Strake keep three voters and two copies, as in a new cluster. The nodes get the keys."`
 	Voters   clusterVotersCmd   `cmd:"" help:"Name the voters, the nodes that replicate the metadata, instead of having Strake choose them. With three, files stay available when one fails."`
 	Learners clusterLearnersCmd `cmd:"" help:"Name the learners: further nodes that keep a copy of the metadata, and so answer reads without the leader. They do not vote."`
-	OneCopy  clusterOneCopyCmd  `cmd:"" help:"With a witness: choose whether writes are acknowledged while only one node with drives is reachable."`
+	OneCopy  clusterOneCopyCmd  `cmd:"" help:"Choose whether writes are acknowledged while only one node with drives is reachable."`
 	Move     clusterMoveCmd     `cmd:"" help:"Transfer leadership to another node, for example before maintenance."`
 	Cordon   clusterCordonCmd   `cmd:"" help:"Stop placing new data on a node."`
 	Drain    clusterDrainCmd    `cmd:"" help:"Move all data off a node before maintenance or removal, and report when it can be switched off."`

@@ -71,6 +71,8 @@ type PlacementRequest struct {
 	Avoid, SameCopy []fsapi.DriveID
 	// Slow lists drives that are picked last among equally well separated ones.
 	Slow []fsapi.DriveID
+	// UseCordoned makes the drives of cordoned nodes eligible. They are picked last, like slow ones.
+	UseCordoned bool
 	// OtherTiers lists drives of other tiers that store the segment. Their failure domains are avoided too.
 	OtherTiers []fsapi.DriveID
 	// PreferNode is the node (drive.Info.Node) that has the data. One of its drives is picked first, if one is eligible

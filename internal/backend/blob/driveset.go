@@ -38,6 +38,7 @@ type DriveSet struct {
 	random      func(w *PlacementRequest, id fsapi.DriveID) float64
 	unreachable func(tier string) []string
 	expected    func(tier string) []drive.Info // see SetExpected
+	cordoned    func(id fsapi.DriveID) bool    // see SetCordoned
 	reconciled  func(id fsapi.DriveID) bool
 	scheduler   strideScheduler
 	groups      atomic.Pointer[map[string]string] // cached drive.DiskGroups of the members; nil if stale
@@ -406,7 +407,7 @@ type candidate struct {
 	topology *driveTopology
 	key      float64
 
-	slow   bool    // listed in PlacementRequest.Slow
+	slow   bool    // listed in PlacementRequest.Slow, or cordoned
 	stride float64 // virtual time between its round-robin picks
 	avail  int64   // bytes
 	free   float64 // free fraction of its size
@@ -424,7 +425,8 @@ func (s *DriveSet) eligibleDrives(ctx context.Context, w PlacementRequest) (cand
 		if i.Tier != w.Tier || slices.Contains(w.Avoid, i.ID) || slices.Contains(w.SameCopy, i.ID) {
 			continue
 		}
-		if st := drive.State(m.state.Load()); !st.Writable() {
+		lastResort := w.UseCordoned && s.isCordoned(m)
+		if st := drive.State(m.state.Load()); !st.Writable() && !lastResort {
 			rejected.reasons = append(rejected.reasons, i.Name+" is "+st.String())
 			rejected.unreachable = rejected.unreachable || st == drive.Suspect || st == drive.Offline
 			continue
@@ -433,7 +435,7 @@ func (s *DriveSet) eligibleDrives(ctx context.Context, w PlacementRequest) (cand
 			rejected.reasons = append(rejected.reasons, i.Name+" is being added or removed")
 			continue
 		}
-		cands = append(cands, candidate{entry: m, topology: i, slow: slices.Contains(w.Slow, i.ID)})
+		cands = append(cands, candidate{entry: m, topology: i, slow: lastResort || slices.Contains(w.Slow, i.ID)})
 	}
 	results := s.measureAll(ctx, cands, w.BytesPerDrive)
 	fit := cands[:0]

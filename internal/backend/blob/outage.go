@@ -39,7 +39,7 @@ func (s *DriveSet) unavailable(tier string) (list []drive.Info) {
 func (s *DriveSet) Outage(copies ...policy.Copy) error {
 	var names []string
 	for _, c := range copies {
-		lacking := c.WriteQuorum() - s.countWritable(c.Tier)
+		lacking := c.WriteQuorum() - s.countWritable(c.Tier) - s.countCordoned(c.Tier)
 		if lacking <= 0 {
 			return nil
 		}
@@ -88,7 +88,7 @@ func markOutage(b *Batch, err error, tried []*partWriter) error {
 				returning[p.d.Info().ID] = fsapi.FailureOf(p.err) == fsapi.FailureUnavailable
 			}
 		}
-		others := PlacementRequest{Tier: c.Tier, Min: c.WriteQuorum(), BytesPerDrive: driveBytes(c, b.sizeHint())}
+		others := PlacementRequest{Tier: c.Tier, Min: c.WriteQuorum(), BytesPerDrive: driveBytes(c, b.sizeHint()), UseCordoned: true}
 		for id, returns := range returning {
 			if others.Avoid = append(others.Avoid, id); returns {
 				others.Min--

@@ -3,6 +3,7 @@ package blob
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/erasure"
@@ -20,11 +21,23 @@ type copyTarget struct {
 }
 
 // placeSegment picks drives for the first wanted copy that can be placed; upkeep writes the others later. If none can,
-// the error gives each copy's reason. near is PlacementRequest.PreferNode.
+// even with the drives of cordoned nodes, the error gives each copy's reason. near is PlacementRequest.PreferNode.
 func (s *Store) placeSegment(ctx context.Context, want []policy.Copy, size int64, bad []fsapi.DriveID, near string) (copyTarget, error) {
+	w := PlacementRequest{Avoid: bad, PreferNode: near, InboundByNode: s.inbound.snapshot()}
+	to, err := placeFirstCopy(ctx, s, want, size, w)
+	if set, ok := s.o.Drives.(*DriveSet); ok && err != nil {
+		if w.UseCordoned = slices.ContainsFunc(want, func(c policy.Copy) bool { return set.countCordoned(c.Tier) > 0 }); w.UseCordoned {
+			return placeFirstCopy(ctx, s, want, size, w)
+		}
+	}
+	return to, err
+}
+
+// placeFirstCopy is one attempt of placeSegment.
+func placeFirstCopy(ctx context.Context, s *Store, want []policy.Copy, size int64, w PlacementRequest) (copyTarget, error) {
 	var errs []error
 	for _, c := range want {
-		to, err := placeAroundSlow(ctx, s, want, c, size, PlacementRequest{Avoid: bad, PreferNode: near, InboundByNode: s.inbound.snapshot()})
+		to, err := placeAroundSlow(ctx, s, want, c, size, w)
 		if err == nil {
 			return to, nil
 		}
@@ -39,6 +52,9 @@ func (s *Store) placeSegment(ctx context.Context, want []policy.Copy, size int64
 // placeCopy picks the drives of c, which is one of want, or of interim replicas if c would survive too few node
 // failures or have no parity. w has the preferences.
 func (s *Store) placeCopy(ctx context.Context, want []policy.Copy, c policy.Copy, size int64, w PlacementRequest) (copyTarget, error) {
+	if err := s.checkTierCanStandIn(want, c); err != nil {
+		return copyTarget{}, err
+	}
 	pick := func(c policy.Copy) (to copyTarget, nodes int, err error) {
 		w.Tier, w.Desired, w.Min, w.BytesPerDrive = c.Tier, c.Width(), c.WriteQuorum(), driveBytes(c, size)
 		drives, err := s.o.Drives.Place(ctx, w)
@@ -66,7 +82,8 @@ func (s *Store) placeCopy(ctx context.Context, want []policy.Copy, c policy.Copy
 	if reachable, err := s.o.Drives.Place(ctx, w); err == nil && len(partsByNode(reachable)) > need {
 		return to, fsapi.Errorf(fsapi.NoSpace, "a segment must be on %d nodes, and drives of tier %s have room on %d: delete something, or add drives", need+1, c.Tier, have+1)
 	}
-	return to, fsapi.Errorf(fsapi.NoDevice, "a segment must be on %d nodes, and drives of tier %s can take it on %d: bring back unreachable nodes, or add drives", need+1, c.Tier, have+1)
+	return to, fsapi.Errorf(fsapi.NoDevice, "a segment must be on %d nodes, and drives of tier %s can take it on %d: "+
+		"bring back unreachable nodes, add drives, or allow fewer with 'strake cluster one-copy accept'", need+1, c.Tier, have+1)
 }
 
 // driveBytes estimates the bytes that a segment of size bytes takes on each drive of a copy.

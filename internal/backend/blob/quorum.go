@@ -81,6 +81,22 @@ func (pi *partIO) promisedTolerance(want []policy.Copy, tier string) int {
 	return min(pi.nodesToSurvive(tier), nodes-1)
 }
 
+// checkTierCanStandIn returns fsapi.NoSpace if c, a later one of the wanted copies, is on a tier with too few nodes for the
+// write quorum of the first. Otherwise an outage of the first tier would lower the quorum. A bucket is on no node.
+func (pi *partIO) checkTierCanStandIn(want []policy.Copy, c policy.Copy) error {
+	set, ok := pi.o.Drives.(*DriveSet)
+	if !ok || pi.o.MinNodes == nil || c.Tier == want[0].Tier {
+		return nil
+	}
+	pinned := slices.DeleteFunc(slices.Clone(want), func(c policy.Copy) bool { return c.Evictable })
+	need := pi.promisedTolerance(pinned, want[0].Tier)
+	isBucket := func(d drive.Drive) bool { return d.Info().Tier == c.Tier && costOf(d).bucket }
+	if pi.nodesToSurvive(c.Tier) >= need || slices.ContainsFunc(set.All(), isBucket) {
+		return nil
+	}
+	return fsapi.Errorf(fsapi.NoSpace, "a segment must be on %d nodes, and tier %s has drives on fewer", need+1, c.Tier)
+}
+
 // NodesNeeded returns on how many nodes a new segment of s with the copies want must be, if its first copy is on tier.
 func NodesNeeded(s *Store, want []policy.Copy, tier string) int {
 	return s.promisedTolerance(want, tier) + 1

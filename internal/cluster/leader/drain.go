@@ -21,6 +21,8 @@ import (
 // A node's admin state is cordoned (it gets no new data), draining (it should hold none) or neither. It is
 // kept in the member table, so each drive's record keeps the state that the drive returns to.
 
+const cordonEffect = "nothing new is stored on it while other nodes can take the copies that a write needs"
+
 // AdminState implements drives.Nodes.
 func (ns *Nodes) AdminState(rec *meta.DriveRecord) drive.State {
 	state := member.InService
@@ -192,7 +194,7 @@ func (a *Admin) localAdminStateNote(ctx context.Context, m member.Member) (note 
 	case member.InService:
 		return "", false
 	case member.Cordoned:
-		return fmt.Sprintf("nothing new is stored on it, and its data stays. 'strake cluster uncordon %s' ends that", m.Name), false
+		return fmt.Sprintf("%s, and its data stays. 'strake cluster uncordon %s' ends that", cordonEffect, m.Name), false
 	}
 	if m.Leader {
 		if to := a.ns.handoverTarget(); to.NodeID != 0 {
@@ -240,7 +242,7 @@ func (ns *Nodes) usage(ctx context.Context, m member.Member) (segments, bytes in
 func (ns *Nodes) adminStateProblems() (out []problem.Problem) {
 	for _, m := range ns.Table.Members() {
 		what := map[member.AdminState]string{
-			member.Cordoned: "nothing new is stored on it", member.Draining: "it should neither hold data nor lead",
+			member.Cordoned: cordonEffect, member.Draining: "it should neither hold data nor lead",
 		}[m.AdminState]
 		if what != "" {
 			out = append(out, problem.New("node_"+string(m.AdminState), problem.Info, m.Name, "node %s is %s: %s", m.Name, m.AdminState, what).

@@ -14,8 +14,8 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
-// With a witness, a cluster can have a quorum while only one node with drives is left. Whether a write is then
-// acknowledged with one copy is the administrator's choice (D14), and status says which holds (D16).
+// A cluster can have a quorum while only one node can store data, as with a witness or a drained voter. A write then
+// waits, unless the administrator has accepted single copies (D14). Status says which holds (D16).
 
 // kindOneCopy is the kind of the problems and findings about that.
 const kindOneCopy = "one_copy_writes"
@@ -44,54 +44,58 @@ func chooseOneCopy(ctx context.Context, ns *Nodes, text string) error {
 	return ns.Table.ChangeRules(ctx, func(r *member.Rules) { r.OneCopy = choice })
 }
 
-// Storing counts the nodes that a new segment of a tier is expected to be able to reach, which caps the nodes
-// that a write must be on before it is acknowledged. It depends on the one-copy setting:
-//   - accept: the nodes with a working, writable drive in the tier;
-//   - refuse: all nodes with a drive meant for new data there, even unreachable or cordoned ones;
-//   - unset: as for accept, plus reachable nodes whose drive has failed.
+// Storing counts the nodes that are meant to store a tier, which caps the nodes that a write must be on before it is
+// acknowledged. Unreachable, cordoned and draining nodes count, so that no outage lowers the write quorum. Only if the
+// administrator has accepted single copies, it counts the nodes that can take a copy now.
 func Storing(ns *Nodes, tier string) int {
-	choice, table := ns.Table.Rules().OneCopy, ns.o.Drives().Table
-	if choice == member.OneCopyAccept {
+	accept, table := ns.Table.Rules().OneCopy == member.OneCopyAccept, ns.o.Drives().Table
+	if accept && witnessedPair(ns) != nil { // a cordon of one of the two asks for single copies
 		return ns.CountWritable(tier, "")
 	}
 	on := map[string]bool{}
 	for _, d := range table.List() {
-		if d.Tier != tier || !meantForData(d.DriveRecord) {
-			continue
-		}
-		node := ns.Within(&d.DriveRecord)[redundancy.Machine]
-		if choice == member.OneCopyRefuse || table.Wanted(d.DriveRecord).Writable() && (d.Readable || steadilyReachable(ns, node)) {
-			on[node] = true
+		if d.Tier == tier && meantForData(d.DriveRecord) && (!accept || d.Readable && table.MayTakeCopy(d.DriveRecord)) {
+			on[ns.Within(&d.DriveRecord)[redundancy.Machine]] = true
 		}
 	}
 	return len(on)
 }
 
-// steadilyReachable reports whether a node has answered heartbeats for long enough to have its drives opened.
-func steadilyReachable(ns *Nodes, name string) bool {
-	p, _, _ := ns.peerByName(name)
-	return reachableSince(p, ns.n.Clock.Now().Add(-heartbeatTimeout))
-}
-
 // meantForData reports whether a drive takes new data while its node is reachable and in service.
 func meantForData(rec meta.DriveRecord) bool { return drives.WantedState(rec).Writable() }
 
-// witnessVotes reports whether the cluster can have a quorum with one node that stores data.
-func witnessVotes(ns *Nodes) bool {
-	return ns.o.Term != nil && slices.ContainsFunc(ns.Table.Members(), func(m member.Member) bool { return m.Voter && m.Role == member.RoleWitness })
-}
-
 // witnessedPair returns the nodes with drives for new data, cordoned or not, if they are two and a witness votes.
 func witnessedPair(ns *Nodes) []member.Member {
-	pair := slices.DeleteFunc(ns.Table.Members(), func(m member.Member) bool { return !slices.ContainsFunc(ns.drivesOf(m), meantForData) })
-	if len(pair) != 2 || !witnessVotes(ns) {
+	members := ns.Table.Members()
+	if ns.o.Term == nil || !slices.ContainsFunc(members, func(m member.Member) bool { return m.Voter && m.Role == member.RoleWitness }) {
 		return nil
 	}
-	return pair
+	if pair := member.Where(members, func(m member.Member) bool { return slices.ContainsFunc(ns.drivesOf(m), meantForData) }); len(pair) == 2 {
+		return pair
+	}
+	return nil
 }
 
-// checkCordonOfPair decides whether a node of a witnessedPair may be cordoned or drained. A cordon affects writes
-// like an outage of the node. A drain is always refused, since it would move both copies of all data to the other
+// storingPair returns the nodes that can take a copy on the fastest tier, if they are just two although the cluster has failover.
+func storingPair(ns *Nodes) []member.Member {
+	if pair := witnessedPair(ns); pair != nil || ns.o.Term == nil || len(ns.o.Term.RaftNode().Status().Members.Voters) < minVoters {
+		return pair
+	}
+	for _, tier := range fsapi.Tiers() {
+		takes := func(rec meta.DriveRecord) bool { return rec.Tier == tier && ns.o.Drives().Table.MayTakeCopy(rec) }
+		switch on := member.Where(ns.Table.Members(), func(m member.Member) bool { return slices.ContainsFunc(ns.drivesOf(m), takes) }); len(on) {
+		case 0:
+		case 2:
+			return on
+		default:
+			return nil
+		}
+	}
+	return nil
+}
+
+// checkCordonOfPair decides whether a node of a witnessedPair may be cordoned or drained. A cordon has an effect only
+// if single copies are accepted. A drain is always refused, since it would move both copies of all data to the other
 // node.
 func checkCordonOfPair(ns *Nodes, name string, d member.AdminState) error {
 	const instead = "To service it, wait until 'strake cluster check' exits with 0, and stop its server"
@@ -105,33 +109,31 @@ func checkCordonOfPair(ns *Nodes, name string, d member.AdminState) error {
 }
 
 func oneCopyEffect(r member.Rules) string {
-	if r.OneCopy == member.OneCopyRefuse {
+	if r.OneCopy != member.OneCopyAccept {
 		return "writes that need a drive wait, rather than have one copy only"
 	}
 	return "writes are acknowledged with one copy, and get the second later"
 }
 
-// oneCopyFinding says what the loss of a node means for writes, if the cluster has failover and only two nodes
-// with drives. It is a warning while one of them is unreachable or cordoned.
+// oneCopyFinding says what the loss of a node means for writes, if the cluster has a storingPair. It is a warning while
+// writes wait, or get one copy.
 func oneCopyFinding(ns *Nodes) (p problem.Problem, ok bool) {
-	rules, storing := ns.Table.Rules(), witnessedPair(ns)
-	if storing == nil && witnessVotes(ns) { // further nodes may be cordoned
-		storing = slices.DeleteFunc(ns.Table.Members(), func(m member.Member) bool { return !ns.takesData(m) })
-	}
-	if len(storing) != 2 {
+	rules, storing := ns.Table.Rules(), storingPair(ns)
+	if storing == nil {
 		return p, false
 	}
+	accept := rules.OneCopy == member.OneCopyAccept
 	p = problem.New(kindOneCopy, problem.Info, "", "while %s or %s is unreachable, %s", storing[0].Name, storing[1].Name, oneCopyEffect(rules))
 	for _, m := range storing {
-		if m.AdminState != member.InService {
+		if m.AdminState == member.Draining || m.AdminState == member.Cordoned && accept && witnessedPair(ns) != nil {
 			p = problem.New(kindOneCopy, problem.Warning, "", "until node %s is uncordoned, %s", m.Name, oneCopyEffect(rules))
 		} else if peer := ns.Peer(m.NodeID); peer != nil && peer.Unreachable() != nil {
 			p = problem.New(kindOneCopy, problem.Warning, "", "until node %s is back, %s", m.Name, oneCopyEffect(rules))
 		}
 	}
-	other := member.OneCopyRefuse
-	if rules.OneCopy == member.OneCopyRefuse {
-		other = member.OneCopyAccept
+	other := member.OneCopyAccept
+	if accept {
+		other = member.OneCopyRefuse
 	}
 	return p.WithAdvice("'strake cluster one-copy %s' changes that.", other), true
 }

@@ -20,8 +20,7 @@ type Rules struct {
 func (r Rules) ChoosesVoters() bool { return r.Automatic && !r.NamedVoters }
 
 // OneCopy says whether a write is acknowledged while too few of the nodes that could store it are reachable
-// (acknowledged data survives the loss of a minority, D14). The zero value, no choice, acts as OneCopyAccept for nodes
-// that are unreachable, but not for failed disks.
+// (acknowledged data survives the loss of a minority, D14). The zero value, no choice, acts as OneCopyRefuse.
 type OneCopy string
 
 // The choices.

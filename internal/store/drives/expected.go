@@ -3,6 +3,7 @@ package drives
 import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/watch"
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 )
@@ -13,11 +14,25 @@ func expectedOn(t *Table, tier string) (list []drive.Info) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id, rec := range t.recs {
-		if rec.Tier == tier && t.Wanted(rec).Writable() && (mayReturnLocked(t, id) || justUnplugged(t.watched[id])) {
+		if rec.Tier == tier && t.MayTakeCopy(rec) && (mayReturnLocked(t, id) || justUnplugged(t.watched[id])) {
 			list = append(list, drive.Info{ID: id, Name: rec.Name})
 		}
 	}
 	return list
+}
+
+// MayTakeCopy reports whether a drive is meant to take new data, if only as the last resort because its node is cordoned. It
+// does not lock the table.
+func (t *Table) MayTakeCopy(rec meta.DriveRecord) bool {
+	return WantedState(rec).Writable() && !t.Wanted(rec).Leaving() && !t.Guard.Preserved(rec.ID)
+}
+
+// worksCordoned implements blob.DriveSet.SetCordoned for a drive that is read-only.
+func worksCordoned(t *Table, id fsapi.DriveID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	rec, ok := t.recs[id]
+	return ok && t.watched[id] != nil && Healthy(t.watched[id]) && t.MayTakeCopy(rec)
 }
 
 // justUnplugged reports whether a disk has failed as a whole, but not yet for long enough to be offline. A USB bridge that resets
@@ -90,7 +105,7 @@ func WritesHang(t *Table, copies ...policy.Copy) (err error) {
 		lacking := c.WriteQuorum()
 		for id, w := range t.watched {
 			switch rec := t.recs[id]; {
-			case rec.Tier != c.Tier || !t.Wanted(rec).Writable():
+			case rec.Tier != c.Tier || !t.MayTakeCopy(rec):
 			case w.Hangs(false):
 				err = errHangs(rec.Name)
 			default:

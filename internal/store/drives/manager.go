@@ -110,6 +110,7 @@ func New(ctx context.Context, o Options) (*Manager, error) {
 	t.Guard = guard
 	t.Set.SetUnreachable(t.notOpen)
 	t.Set.SetExpected(func(tier string) []drive.Info { return expectedOn(t, tier) })
+	t.Set.SetCordoned(func(id fsapi.DriveID) bool { return worksCordoned(t, id) })
 	t.Set.SetReconciled(guard.reconciled)
 	m.entries = newConfigReconciler(m, &m.n.Config)
 	t.queries, t.cancelQueries = context.WithCancel(context.WithoutCancel(ctx))
