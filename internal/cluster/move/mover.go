@@ -62,6 +62,8 @@ type move struct {
 	step sync.Mutex // held during a step; taken before Mover.mu
 	// decided is set once the route may have changed, so that there is no way back. Guarded by step.
 	decided bool
+	// copied is set once all data from the source has had its copies in the target. Guarded by step.
+	copied bool
 	// lastBatch is a sequence number in the source group's log at or after the source's last change, or 0 until
 	// awaitWebhooks has fetched it. Guarded by step.
 	lastBatch uint64

@@ -115,6 +115,33 @@ func (p side) copySettings(ctx context.Context, from side, check bool) error {
 	return do(ctx, p, apiv1.ReplicationRules, whole)
 }
 
+// requireCopies returns fsapi.Busy unless the data that the volume has now has all the copies that its policies ask for. A
+// replica first gets the copies of rules. The call takes some seconds if copies are missing.
+func (p side) requireCopies(ctx context.Context, rules []api.ReplicationRule) error {
+	for part := range slices.Chunk(rules, rulesPerRequest) {
+		if err := do(ctx, p, apiv1.ReplicationCopies, api.ReplicationCopies{Volume: p.volume, Rules: part, Fence: p.fence}); err != nil {
+			return err
+		}
+	}
+	got, err := call(ctx, p, apiv1.ReplicationCopies, api.ReplicationCopies{Volume: p.volume, Wait: true, Fence: p.fence})
+	if err == nil && got.Missing != "" {
+		err = fsapi.Errorf(fsapi.Busy, "the volume lacks copies in its new group: %s", got.Missing)
+	}
+	return err
+}
+
+// requireCopiesOf is requireCopies with the rules of from.
+func (p side) requireCopiesOf(ctx context.Context, from side) error {
+	own, err := from.localState(ctx, false)
+	if err == nil {
+		own.Rules, err = p.withRemovedRules(ctx, own.Rules)
+	}
+	if err != nil {
+		return err
+	}
+	return p.requireCopies(ctx, own.Rules)
+}
+
 // withRemovedRules appends an empty rule, which deletes, for each inode that has a rule in p but none in rules. A
 // failed attempt may have copied a rule that was removed at the source since.
 func (p side) withRemovedRules(ctx context.Context, rules []api.ReplicationRule) ([]api.ReplicationRule, error) {
@@ -158,8 +185,7 @@ func (p side) schedule(ctx context.Context) (*api.ScheduleSet, error) {
 	return set, err
 }
 
-// policyAtRoot merges a volume's policy with that of its root. A replica takes no rules, but its data must have all
-// copies before the source is deleted.
+// policyAtRoot merges a volume's policy with that of its root, so that a replica stores by that from its first byte.
 func policyAtRoot(volume string, rules []api.ReplicationRule) (string, error) {
 	if len(rules) == 0 || fsapi.Ino(rules[0].Ino) != fsapi.RootIno {
 		return volume, nil

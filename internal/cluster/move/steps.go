@@ -24,7 +24,7 @@ const (
 
 // run takes steps until the move has ended. The stored state selects the step, and a failed step is retried:
 //
-//	MoveCopying     copy, until the replica has nearly caught up
+//	MoveCopying     copy, until the replica has nearly caught up, and has all its copies
 //	MoveSwitching   switchOver; a failure before the route changes leads back to MoveCopying
 //	MoveLeaving     deleteSource
 //	MoveCancelling  deleteTarget
@@ -122,7 +122,10 @@ func (m *move) copy(ctx context.Context) (caughtUp bool, err error) {
 	if err := m.mover.checkSource(ctx, &rec); err != nil {
 		return false, err
 	}
-	return true, to.copySettings(ctx, from, true)
+	if err := to.copySettings(ctx, from, true); err != nil {
+		return false, err
+	}
+	return true, to.requireCopiesOf(ctx, from)
 }
 
 // switchOver routes the volume to the target. Doors wait meanwhile.
@@ -193,6 +196,9 @@ func (m *move) deleteSource(ctx context.Context, rec *record) error {
 	if rec.To == 0 {
 		to.volume = o.Volumes.NameOf(rec.ID)
 	}
+	if err := m.awaitLastCopies(ctx, to); err != nil {
+		return err
+	}
 	if rec.From != 0 {
 		if err := m.awaitWebhooks(ctx, rec); err != nil {
 			return err
@@ -214,6 +220,19 @@ func (m *move) deleteSource(ctx context.Context, rec *record) error {
 		return err
 	}
 	return m.end(ctx)
+}
+
+// awaitLastCopies returns an error until the changes that arrived during the switch have their copies, too.
+func (m *move) awaitLastCopies(ctx context.Context, to side) error {
+	if m.copied {
+		return nil
+	}
+	if _, err := to.localState(ctx, true); err != nil {
+		return volumes.IgnoreNotExist(err) // see verifyUnlessDeleted
+	}
+	err := to.requireCopies(ctx, nil)
+	m.copied = err == nil
+	return err
 }
 
 // awaitWebhooks returns an error until the webhooks of the volume's S3 bucket have received all events of the

@@ -276,6 +276,21 @@ func (f *Follower) syncAndWait(ctx context.Context) error {
 	return clock.Sleep(ctx, f.o.Clock, debounceDelay)
 }
 
+// BetweenPasses calls fn while the live tree is complete, and starts no pass meanwhile. It returns fsapi.Busy if an
+// interrupted pass is still to be resumed, and ctx's error if ctx ends before a running pass.
+func (f *Follower) BetweenPasses(ctx context.Context, fn func() error) error {
+	for !f.workMu.TryLock() { // a pass may take hours
+		if err := clock.Sleep(ctx, f.o.Clock, debounceDelay/20); err != nil {
+			return err
+		}
+	}
+	defer f.workMu.Unlock()
+	if f.state.Pass != nil || f.state.Rollback != nil {
+		return fsapi.Errorf(fsapi.Busy, "the replica has not received all changes yet")
+	}
+	return fn()
+}
+
 // FinalSync transfers all remaining changes of a frozen source. On success replication stays stopped; after an error it
 // continues.
 func (f *Follower) FinalSync(ctx context.Context) error {

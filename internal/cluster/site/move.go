@@ -43,6 +43,7 @@ func (r *Replicas) moveEndpoints() []rest.Endpoint {
 	return []rest.Endpoint{
 		rest.JSON(apiv1.ReplicationOwn, admin, r.own),
 		rest.JSON(apiv1.ReplicationRules, admin, r.setRules),
+		rest.JSON(apiv1.ReplicationCopies, admin, r.completeCopies),
 		rest.JSON(apiv1.ReplicationSame, admin, r.same),
 	}
 }

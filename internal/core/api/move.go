@@ -136,3 +136,16 @@ type ReplicationSnapshot struct {
 // EventGroupHeader, in the response to GET /v1/events, names the metadata group whose log Event.Seq refers to. It is
 // absent for group 0, and changes when the volume moves.
 const EventGroupHeader = "Strake-Event-Group"
+
+// ReplicationCopies gives the target of a move the copies that the policies of its source ask for.
+type ReplicationCopies struct {
+	Volume string            `json:"volume"`
+	Rules  []ReplicationRule `json:"rules,omitempty"` // for a replica; only the copies of their policies count
+	Wait   bool              `json:"wait,omitempty"`  // wait some seconds for the copies, and report what is missing then
+	Fence  uint64            `json:"fence,omitempty"` // fence token of the move
+}
+
+// ReplicationMissing is the response to a ReplicationCopies.
+type ReplicationMissing struct {
+	Missing string `json:"missing,omitempty"` // empty: all data that the volume had at the request has its copies
+}

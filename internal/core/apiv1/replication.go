@@ -38,6 +38,8 @@ var (
 		"For moves between groups: what a volume has that replicas do not get.")}
 	ReplicationRules = JSON[api.ReplicationRules, api.Empty]{post("/v1/replication/rules",
 		"For moves between groups: set policies and quotas by inode, and what holds for the whole volume.")}
+	ReplicationCopies = JSON[api.ReplicationCopies, api.ReplicationMissing]{post("/v1/replication/copies",
+		"For moves between groups: give a volume the copies that its policies ask for.")}
 	ReplicationSame = JSON[api.ReplicationSame, api.ReplicationEqual]{post("/v1/replication/same",
 		"For moves between groups: whether a volume is as its replica has it.")}
 	ReplicationUsers = JSON[api.ReplicationUsers, api.Empty]{post("/v1/replication/users",
