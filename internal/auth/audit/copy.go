@@ -16,6 +16,8 @@ const (
 	tailBytes = 256 << 10
 	// overlap is how long before the copy's newest event a Tail starts, if the log lacks that event.
 	overlap = 5 * time.Second
+	// copyWait bounds awaitCopy, so that a node that hangs cannot keep an administrator from dealing with it.
+	copyWait = time.Second
 )
 
 // Tail feeds a copy of a Log on another node: it returns the lines that the copy lacks, and then new ones. It
@@ -26,9 +28,12 @@ type Tail struct {
 }
 
 // Tail returns a Tail that continues after newest, the copy's latest event, or from the start if that is nil.
-// It may repeat a few events.
+// It may repeat a few events. The caller closes it, even after an error.
 func (l *Log) Tail(newest *Event) (*Tail, error) {
 	t := &Tail{l, oldest}
+	l.mu.Lock()
+	l.tails++
+	l.mu.Unlock()
 	if newest == nil {
 		return t, nil
 	}
@@ -53,6 +58,51 @@ func (l *Log) Tail(newest *Event) (*Tail, error) {
 
 // Grown returns a channel that is closed when the log gets its next event. Call it before Read.
 func (t *Tail) Grown() <-chan struct{} { return t.log.grown.Next() }
+
+// Awaited returns a channel that is closed when a request begins to wait for the copy. Call it before Read.
+func (t *Tail) Awaited() <-chan struct{} { return t.log.awaited.Next() }
+
+// Confirm notes that the copy has all lines that Read has returned.
+func (t *Tail) Confirm() {
+	t.log.mu.Lock()
+	defer t.log.mu.Unlock()
+	t.log.copyEnd = max(t.log.copyEnd, t.position)
+	t.log.copied.Notify()
+}
+
+// Close ends the Tail, so that no request waits for it. Call it once.
+func (t *Tail) Close() {
+	t.log.mu.Lock()
+	defer t.log.mu.Unlock()
+	t.log.tails--
+	t.log.copied.Notify()
+}
+
+// awaitCopy returns when one copy has all events so far, when no Tail is open, or after copyWait.
+func (l *Log) awaitCopy() {
+	var timeout <-chan time.Time
+	for end := int64(-1); ; {
+		changed := l.copied.Next()
+		l.mu.Lock()
+		if end < 0 {
+			end = l.written
+		}
+		done := l.tails == 0 || l.copyEnd >= end
+		l.mu.Unlock()
+		if done {
+			return
+		}
+		if timeout == nil {
+			timeout = l.o.Clock.After(copyWait)
+			l.awaited.Notify()
+		}
+		select {
+		case <-changed:
+		case <-timeout:
+			return
+		}
+	}
+}
 
 // Read returns the next whole lines; none at the end of the log.
 func (t *Tail) Read() (lines []byte, err error) {

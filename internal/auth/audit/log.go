@@ -41,6 +41,8 @@ type Event struct {
 
 	// Changes is true if the request modifies something when it succeeds.
 	Changes bool `json:"-"`
+	// Administrative is true for a command that manages the store. Its response waits until another node has the event.
+	Administrative bool `json:"-"`
 	// Direct is true if a command sent the request straight to this metadata group, and no other group
 	// forwarded it.
 	Direct bool `json:"-"`
@@ -68,10 +70,14 @@ type Log struct {
 	o       Options
 	forward func(Event) // if set, it receives the events and there is no file
 
-	grown chans.Broadcast // see Tail.Grown
+	grown   chans.Broadcast // see Tail.Grown
+	awaited chans.Broadcast // see Tail.Awaited
+	copied  chans.Broadcast // a Tail was confirmed or closed
 
 	mu      sync.Mutex
 	written int64     // bytes since Open; guarded by mu
+	tails   int       // that are open; guarded by mu
+	copyEnd int64     // the highest position that a Tail has confirmed; guarded by mu
 	file    osfs.File // nil: could not be opened; guarded by mu
 	size    int64     // guarded by mu
 	torn    bool      // a crash or a full disk has truncated the file's last line; guarded by mu
@@ -165,14 +171,16 @@ func (l *Log) Close() error {
 
 // Audit records e if it was refused, if it is a change that did not fail with a 4xx status, or if Options.All
 // is set. A zero e.Time means now. A write error, such as a full disk, goes to the server's log and does not
-// fail the request.
+// fail the request. An administrative event is also copied before Audit returns: see awaitCopy.
 func (l *Log) Audit(_ context.Context, e Event) {
 	if l == nil {
 		return
 	}
 	clientError := e.Status >= 400 && e.Status < 500
 	if l.o.All || e.refused() || e.Changes && !clientError {
-		l.Append(e)
+		if l.Append(e); e.Administrative {
+			l.awaitCopy()
+		}
 	}
 }
 

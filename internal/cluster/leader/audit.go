@@ -66,18 +66,20 @@ func (a AuditLog) copyTo(ctx context.Context, p *Peer) error {
 	begun := time.Now()
 	tail, err := a.Log.Tail(newest)
 	if err != nil {
+		tail.Close()
 		return err
 	}
 	// Finding the position may have read the whole log. Delay the next attempt in proportion, so that a node that
 	// cannot write, as on a full disk, does not cause such a scan every second.
 	next := time.Now().Add(min(50*time.Since(begun), time.Minute))
 	defer func() { _ = clock.Sleep(ctx, clock.Real, time.Until(next)) }()
+	defer tail.Close()
 	// The events of a leader's last requests still go out when it steps down.
 	sending, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(10*auditPause, cancel) })()
 	for {
-		ending, grown := ctx.Err() != nil, tail.Grown()
+		ending, grown, awaited := ctx.Err() != nil, tail.Grown(), tail.Awaited()
 		lines, err := tail.Read()
 		if m := a.Nodes.Member(p.Number); err != nil || !keepsCopies(&m) || ending && len(lines) == 0 {
 			return err
@@ -92,7 +94,12 @@ func (a AuditLog) copyTo(ctx context.Context, p *Peer) error {
 		if err := appendAudit(sending, p, lines); err != nil {
 			return err
 		}
-		_ = clock.Sleep(ctx, clock.Real, auditPause) // the next round sees the end
+		tail.Confirm()
+		select {
+		case <-time.After(auditPause):
+		case <-awaited:
+		case <-ctx.Done(): // the next round sees the end
+		}
 	}
 }
 

@@ -220,6 +220,7 @@ func (d *Door) endpointHandler(e Endpoint, onSocket bool) http.Handler {
 		r = d.allowForwarding(r, &e)
 		if d.o.Publish != nil && (e.Role == RoleAdmin || e.allowUsers) && e.Method != http.MethodGet {
 			r = r.WithContext(context.WithValue(r.Context(), publishKey{}, d.o.Publish))
+			audit.Note(r.Context(), func(a *audit.Event) { a.Administrative = true })
 		}
 		if e.Stream {
 			r = r.WithContext(context.WithValue(r.Context(), doorKey{}, d))
