@@ -3,6 +3,7 @@ package blob_test
 import (
 	"bytes"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 
@@ -99,5 +100,38 @@ func TestCompleteShardsAreWrittenAtOnce(t *testing.T) {
 		if seg := r.store(t, class, blob.Segment, bytesOf(1, 300_000, "random")).Segments[0]; !seg.MatchesPolicy() {
 			t.Errorf("%s: %+v", copies, seg.Copies)
 		}
+	}
+}
+
+func TestCordonedNodeIsTheLastResort(t *testing.T) {
+	for _, copies := range []string{"hot:2", "hot:3", "hot:2+1"} {
+		r, class := quorumRig(t, "abc", copies)
+		cordoned := r.drives[2].Info().ID
+		r.set.SetCordoned(func(id fsapi.DriveID) bool { return id == cordoned })
+		r.set.SetState(cordoned, drive.ReadOnly)
+		if seg := r.store(t, class, blob.Segment, bytesOf(1, 300_000, "random")).Segments[0]; slices.Contains(seg.Copies[0].Drives, cordoned) {
+			t.Errorf("%s, while the other nodes suffice: %+v", copies, seg.Copies)
+		}
+		r.set.SetState(r.drives[1].Info().ID, drive.Offline)
+		if err := r.set.Outage(class.Copies...); err != nil {
+			t.Errorf("%s: %v", copies, err)
+		}
+		if c := r.store(t, class, blob.Segment, bytesOf(2, 300_000, "random")).Segments[0].Copies[0]; c.K > 0 || !slices.Contains(c.Drives, cordoned) {
+			t.Errorf("%s, while one of the others is away: %+v", copies, c)
+		}
+	}
+}
+
+func TestTierOnOneNodeDoesNotLowerTheQuorum(t *testing.T) {
+	r := newRig(t, fsapi.CipherAES256GCM, 0, func(o *blob.Options) {
+		o.MinNodes = func(tier string) int { return map[string]int{"hot": 2, "warm": 1}[tier] }
+	})
+	r.set.Add(blobtest.NewDrive(1).OnNode("//a"))
+	r.set.Add(blobtest.NewDrive(2).OnNode("//b"))
+	r.set.Add(blobtest.NewDrive(3).OnNode("//a").With("warm", ""))
+	r.set.SetState(2, drive.Offline)
+	class := blob.Class{Copies: []policy.Copy{{Tier: "hot", Replicas: 2}, {Tier: "warm", Replicas: 1}}, Compression: "none", Chunking: cdc}
+	if plan, _, err := r.NewOffload(t.Context(), 1, class, 300_000, ""); !errors.Is(err, fsapi.NoDevice) {
+		t.Errorf("a segment is placed as %+v: %v", plan.Copy, err)
 	}
 }

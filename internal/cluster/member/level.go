@@ -99,7 +99,7 @@ type AdminState string
 // The admin states.
 const (
 	InService AdminState = ""
-	Cordoned  AdminState = "cordoned" // nothing new is stored on them
+	Cordoned  AdminState = "cordoned" // new data goes there only as the last resort
 	Draining  AdminState = "draining" // cordoned, and their data is moved away
 )
 
