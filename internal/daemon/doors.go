@@ -35,7 +35,7 @@ func (s *server) addDoors() {
 	s.addDoor("nbd", openNBD)
 	s.addDoor("nfs", openNFS)
 	s.addDoor("ninep", openNineP)
-	s.addDoor("", openContainerd)
+	s.addDoor("containerd", openContainerd)
 	s.addDoor("", openCatalog)
 	s.addDoor("", openClusterDoor)
 	s.addDoor("", openMounts)

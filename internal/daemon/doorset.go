@@ -31,6 +31,7 @@ const retireGrace = time.Minute
 type doorSet struct {
 	log      *slog.Logger
 	slots    []*doorSlot
+	tolerant bool   // no door with a section fails open: a leader of voters must not give up its term for one
 	unfollow func() // nil before open
 
 	retired    sync.WaitGroup
@@ -42,7 +43,7 @@ type doorSet struct {
 
 // doorSlot holds the state of one door across reopenings.
 type doorSlot struct {
-	section string // one of config.Doors, tls or discovery; "": the door never reopens
+	section string // one of config.Doors, tls, discovery or containerd; "": the door never reopens
 	open    func(context.Context, *config.Config) (door, error)
 
 	door   door           // nil: closed
@@ -56,13 +57,13 @@ func (ds *doorSet) add(section string, open func(context.Context, *config.Config
 }
 
 // open opens all doors, and applies configuration changes until shut. If a door fails because of a shared setting
-// (one from 'strake config set'), the server still starts: live.Trouble reports the error, and the door is
-// retried.
+// (one from 'strake config set'), or the set is tolerant, the server still starts: live.Trouble reports the error, and
+// the door is retried.
 func (ds *doorSet) open(ctx context.Context, live *config.Live) error {
 	ds.ending, ds.endRetired = context.WithCancel(context.Background())
 	c := live.Now()
 	for _, s := range ds.slots {
-		if err := ds.openSlot(ctx, s, c); err != nil && (s.section == "" || !c.Shares(s.section)) {
+		if err := ds.openSlot(ctx, s, c); err != nil && (s.section == "" || !ds.tolerant && !c.Shares(s.section)) {
 			return err
 		}
 	}
@@ -117,7 +118,7 @@ func (ds *doorSet) logOnce(s *doorSlot, err error) error {
 		s.failed = ""
 	case err.Error() != s.failed:
 		s.failed = err.Error()
-		ds.log.Error("a door cannot use the shared settings; trying again", "door", s.section, "err", err)
+		ds.log.Error("a door cannot use its settings; trying again", "door", s.section, "err", err)
 	}
 	return err
 }

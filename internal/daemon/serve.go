@@ -165,7 +165,7 @@ func newServer(log *slog.Logger, p *agent.Part) *server {
 	s := &server{log: log, doors: doorSet{log: log}, part: p, gates: &forward.Gates{Log: log}, restarting: make(chan struct{})}
 	s.addDoors()
 	if p != nil && p.Term != nil {
-		s.term, s.gates = p.Term, p.Term.Gates
+		s.term, s.gates, s.doors.tolerant = p.Term, p.Term.Gates, true
 	}
 	return s
 }

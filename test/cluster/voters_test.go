@@ -281,8 +281,8 @@ func TestMostAreLost(t *testing.T) {
 	survivor.holds("/more", file)
 }
 
-// TestLeaderWithoutPort: a voter leads although another program has the port of its door. One that cannot serve at all
-// says why, and leaves the lead to the others.
+// TestLeaderWithoutPort: a voter leads although another program has the port of its door, or its certificate is missing.
+// Status says so.
 func TestLeaderWithoutPort(t *testing.T) {
 	n := newNetwork(t)
 	all := n.trio("hot:3", 0)
@@ -310,14 +310,13 @@ func TestLeaderWithoutPort(t *testing.T) {
 	broken.config(strings.Replace(door, "[s3]", "tls_cert = \"/missing\"\ntls_key = \"/missing\"\n[s3]", 1))
 	broken.start()
 	n.voters(3, all...)
-	next.try("cluster", "move", broken.host) // its outcome depends on who leads afterwards
-	n.until("the node says why it cannot lead", func() string {
-		if text, err := os.ReadFile(broken.log.Name()); !strings.Contains(string(text), "cannot serve as leader") {
-			return fmt.Sprint("not logged: ", err)
-		}
-		return ""
-	})
-	n.home(first, next)
+	next.prints(broken.host+" lacks files that it needs as the leader: rest.tls_cert", "cluster", "check")
+	next.run("cluster", "move", broken.host)
+	n.home(broken)
+	first.prints(broken.host+" cannot use a setting: rest.tls_cert", "status")
+	first.run("put", n.file(2<<20), "/file")
+	first.refused("speaks HTTPS only", "status", "--server", "http://"+broken.address+":7420", "--token", token) // open, but never in the clear
+	n.home(broken)
 }
 
 // appender appends numbered lines to a file, each durable before the next.

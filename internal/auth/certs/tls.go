@@ -1,11 +1,16 @@
 package certs
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
+	"errors"
 	"log/slog"
+	"maps"
 	"reflect"
+	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/auth/authority"
 	"github.com/strakefs/strake/internal/backend/keyring"
@@ -42,9 +47,10 @@ type Options struct {
 type Set struct {
 	o Options
 
-	mu     sync.Mutex
-	source *source               // nil: [tls] could never be loaded; guarded by mu
-	doors  map[string]servedCert // the certificates of single doors, by section; guarded by mu
+	mu      sync.Mutex
+	source  *source               // nil: [tls] could never be loaded; guarded by mu
+	doors   map[string]servedCert // the certificates of single doors, by section; guarded by mu
+	missing map[string]certFiles  // the doors whose own certificate could not be loaded yet; guarded by mu
 
 	authorityMu sync.Mutex           // taken after mu
 	authority   *authority.Authority // nil: not needed so far; guarded by authorityMu
@@ -61,13 +67,39 @@ type source struct {
 	challenges *challenges // nil: none are answered
 }
 
-// New returns a Set that has loaded nothing yet.
-func New(o Options) *Set { return &Set{o: o, doors: map[string]servedCert{}} }
+// certFiles names the files of a door's certificate. loaded is set once they could be read.
+type certFiles struct {
+	cert, key string
+	loaded    *atomic.Pointer[certificate]
+}
 
-// Load loads the certificate that [tls] configures now, if any. After an error, open doors keep the one before.
+// New returns a Set that has loaded nothing yet.
+func New(o Options) *Set {
+	return &Set{o: o, doors: map[string]servedCert{}, missing: map[string]certFiles{}}
+}
+
+// Load loads the certificate that [tls] configures now, if any, and those that ForDoor could not. After an error, open
+// doors keep the one before.
 func (t *Set) Load(ctx context.Context) error {
 	_, err := t.current(ctx)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, section := range slices.Sorted(maps.Keys(t.missing)) {
+		err = errors.Join(err, t.loadDoorLocked(section, t.missing[section]))
+	}
 	return err
+}
+
+// loadDoorLocked loads the certificate of one door. REQUIRES mu.
+func (t *Set) loadDoorLocked(section string, f certFiles) error {
+	cert, err := newCertificate(section, f.cert, f.key, t.o.Clock, t.o.Log)
+	if err != nil {
+		return err
+	}
+	f.loaded.Store(cert)
+	t.doors[section] = cert.served()
+	delete(t.missing, section)
+	return nil
 }
 
 // current returns the source for [tls] as it is now, or an error with the last good source, which may be nil.
@@ -121,9 +153,9 @@ func serverConfig(get func(*tls.ClientHelloInfo) (*tls.Certificate, error)) *tls
 
 // certificate implements tls.Config.GetCertificate for [tls].
 func (t *Set) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-	s, _ := t.current(hello.Context()) // Load reports the error
+	s, err := t.current(hello.Context()) // the last good source serves despite an error, which Load reports
 	if s == nil || s.config == nil {
-		return nil, fsapi.Errorf(fsapi.Closed, "tls.mode is off now")
+		return nil, cmp.Or(err, fsapi.Errorf(fsapi.Closed, "tls.mode is off now"))
 	}
 	return s.config.GetCertificate(hello)
 }
@@ -141,19 +173,32 @@ func (t *Set) Shutdown(context.Context) error {
 
 // ForDoor returns a door's TLS configuration, which the door owns: with the files that its section names, or
 // else as [tls] says; nil means no TLS.
+//
+// With Options.Voters, a bad file is no error here: the door must serve the requests that other nodes pass on. Its own
+// handshakes fail until Load succeeds.
 func (t *Set) ForDoor(section, certFile, keyFile string) (*tls.Config, error) {
+	t.Forget(section)
 	if certFile != "" {
-		cert, err := newCertificate(section, certFile, keyFile, t.o.Clock, t.o.Log)
-		if err != nil {
-			return nil, err
-		}
+		f := certFiles{certFile, keyFile, new(atomic.Pointer[certificate])}
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		t.doors[section] = cert.served()
-		return serverConfig(cert.get), nil
+		err := t.loadDoorLocked(section, f)
+		if err != nil && !t.o.Voters {
+			return nil, err
+		} else if err != nil {
+			t.missing[section] = f
+		}
+		return serverConfig(func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+			if cert := f.loaded.Load(); cert != nil {
+				return cert.get(hello)
+			}
+			return nil, err
+		}), nil
 	}
-	t.Forget(section)
 	s, err := t.current(context.Background())
+	if err != nil && t.o.Voters && t.o.Config().Mode == "files" {
+		return serverConfig(t.certificate), nil
+	}
 	if err != nil || s.config == nil {
 		return nil, err
 	}
@@ -167,6 +212,7 @@ func (t *Set) Forget(section string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.doors, section)
+	delete(t.missing, section)
 }
 
 // CheckPair fails with fsapi.Invalid unless two files hold a certificate and its key. section is a door's, or tls.

@@ -59,6 +59,7 @@ type Agent struct {
 	roster      roster
 	copies      leaderCopies
 	ready       readiness
+	keyTrial    keyTrial // guarded by voterMu
 	direct      *directIO
 	tasks       *tasks // set by run
 	proxy       *forward.Proxy
@@ -76,7 +77,7 @@ type Agent struct {
 	Settings *Settings
 
 	term    atomic.Uint64 // of the last heartbeat
-	voterMu sync.Mutex    // held by becomeVoter
+	voterMu sync.Mutex    // held by becomeVoter and tryKeys
 
 	storeID atomic.Pointer[string] // nil until a leader has named it
 	refused atomic.Pointer[error]  // why the leader rejected this node's registration, or nil
@@ -374,6 +375,7 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Reply, error) 
 		if status.Features = peer.AllFeatures; c.l.Config.Group == 0 {
 			m, _ := c.l.part.Host.Map()
 			status.Groups, status.Map = c.l.part.Host.States(), cmp.Or(m, new(peer.Map)).Version
+			status.MountTrouble = c.l.Mounts.trouble()
 		}
 		status.Settings, status.Delayed = new(c.l.Settings.State()), c.l.direct.speeds.exchange(g.Slow)
 		if c.l.replica != nil {
@@ -417,7 +419,7 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Reply, error) 
 	case peer.OpAuditAppend, peer.OpAuditSearch, peer.OpStateFile:
 		return c.l.copies.answer(c.l, q)
 	case peer.OpReach:
-		return peer.Answer(q, func(r *peer.ReachRequest) (peer.Reach, error) { return answerReach(ctx, c.l.search.finder, r) })
+		return peer.Answer(q, func(r *peer.ReachRequest) (peer.Reach, error) { return answerReach(ctx, c.l, r) })
 	case peer.OpTask:
 		return peer.Answer(q, func(t *peer.TaskRequest) (blob.TaskReport, error) { return c.l.tasks.answer(ctx, t) })
 	case peer.OpCertificate:

@@ -4,8 +4,12 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
+	"net"
 	"path/filepath"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/client/mount"
@@ -13,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/door/fuse/mounts"
 	"github.com/strakefs/strake/internal/transport/stream"
 )
@@ -34,12 +39,31 @@ type Mounts struct {
 	running sync.WaitGroup
 	mu      sync.Mutex
 	stops   map[string]context.CancelFunc // by directory; guarded by mu
+	failing map[string]string             // why a mount keeps failing, by directory; guarded by mu
 	closed  bool                          // guarded by mu
 }
 
 // NewMounts returns an empty set of mounts. A signal on again makes a stopping mount leave its unsaved data in its spool.
 func NewMounts(cfg *config.Config, log *slog.Logger, again <-chan struct{}) *Mounts {
-	return &Mounts{cfg: cfg, log: log, again: again, serverEnded: make(chan struct{}), stops: map[string]context.CancelFunc{}}
+	return &Mounts{
+		cfg: cfg, log: log, again: again, serverEnded: make(chan struct{}), stops: map[string]context.CancelFunc{}, failing: map[string]string{},
+	}
+}
+
+// trouble returns peer.NodeStatus.MountTrouble.
+func (m *Mounts) trouble() []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Sorted(maps.Values(m.failing))
+}
+
+// setTrouble records why the mount at dir keeps failing, or with nil that it does not.
+func (m *Mounts) setTrouble(dir string, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if delete(m.failing, dir); err != nil {
+		m.failing[dir] = dir + ": " + problem.OneLine(err)
+	}
 }
 
 // During calls serve, and unmounts everything when ctx ends or serve returns. The mounts need the server to save
@@ -155,15 +179,23 @@ func (m *Mounts) start(o mount.Options) <-chan error {
 // returns after an unmount, or when ctx has ended and all data is saved.
 func (m *Mounts) serve(ctx context.Context, o mount.Options, tried func(error)) {
 	defer tried(nil)
+	defer m.setTrouble(o.Dir, nil)
 	o.HasFailover, o.Embedded = func() bool { return true }, true
 	o.Places, o.Force = mount.InData(m.cfg.Data.Dir), m.serverEnded
 	for logged := ""; ; {
 		mounted := false
+		var noLeader atomic.Bool // status reports that by itself
 		route, err := forward.NewVolumeDialer(ctx, m.cfg.Data.Dir, o.Volume)
-		if err == nil {
-			o.Dial, o.StoreID = route.Dial, route.StoreID
+		if noLeader.Store(err != nil && !errors.Is(err, fsapi.NotExist)); err == nil {
+			o.StoreID = route.StoreID
+			o.Dial = func(ctx context.Context, readOnly bool) (net.Conn, error) {
+				c, err := route.Dial(ctx, readOnly)
+				noLeader.Store(err != nil)
+				return c, err
+			}
 			err = mount.Run(ctx, m.again, o, func(hides bool) {
 				mounted = true
+				m.setTrouble(o.Dir, nil)
 				m.log.Info("the files are mounted", "dir", o.Dir)
 				if hides {
 					m.log.Warn("the mount hides files that were written to its directory while nothing was mounted: "+
@@ -181,6 +213,8 @@ func (m *Mounts) serve(ctx context.Context, o mount.Options, tried func(error)) 
 		if tried(err); err.Error() != logged {
 			m.log.Warn("the files cannot be mounted now; trying again", "dir", o.Dir, "err", err)
 			logged = err.Error()
+		} else if !noLeader.Load() {
+			m.setTrouble(o.Dir, err)
 		}
 		if clock.Sleep(ctx, clock.Real, mountRetry) != nil {
 			return

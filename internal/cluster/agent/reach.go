@@ -7,7 +7,6 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/drive/bucket"
 	"github.com/strakefs/strake/internal/backend/object/provider"
-	"github.com/strakefs/strake/internal/cluster/locate"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/backoff"
@@ -20,11 +19,13 @@ import (
 const reachBucketTimeout = 8 * time.Second
 
 // answerReach implements peer.OpReach.
-func answerReach(ctx context.Context, finder *locate.Finder, q *peer.ReachRequest) (out peer.Reach, err error) {
+func answerReach(ctx context.Context, l *Agent, q *peer.ReachRequest) (out peer.Reach, err error) {
 	nodes := make(chan []member.NodeID)
-	go func() { nodes <- finder.Unreachable(ctx, q.Nodes) }()
+	go func() { nodes <- l.search.finder.Unreachable(ctx, q.Nodes) }()
+	rehearsal := make(chan peer.Rehearsal)
+	go func() { rehearsal <- rehearse(ctx, l) }()
 	errs := peer.Gather(q.Buckets, func(b peer.ReachBucket) error { return reachBucket(ctx, b) })
-	out = peer.Reach{Nodes: <-nodes, Buckets: map[string]string{}}
+	out = peer.Reach{Nodes: <-nodes, Buckets: map[string]string{}, Rehearsal: <-rehearsal}
 	for i, err := range errs {
 		if err != nil {
 			out.Buckets[q.Buckets[i].Where] = problem.OneLine(err)

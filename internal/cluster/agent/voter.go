@@ -223,6 +223,9 @@ func moveInto(fsys osfs.FS, path, dir string) error {
 func (l *Agent) becomeVoter(ctx context.Context, q *peer.VoterKeys) error {
 	l.voterMu.Lock() // the files that it writes have fixed names
 	defer l.voterMu.Unlock()
+	if l.keyTrial.err != nil { // this call may remove the cause
+		l.keyTrial = keyTrial{}
+	}
 	if l.member.Role() == member.RoleWitness || len(q.Keyring) == 0 {
 		return l.joinWithoutKeys(q.Members)
 	}

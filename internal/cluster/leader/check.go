@@ -62,6 +62,7 @@ func (a *Admin) check(ctx context.Context, _ api.Empty) (out api.ClusterCheck, e
 	if _, ok := a.ns.Table.Leader(); !ok {
 		return out, fsapi.Errorf(fsapi.NotExist, "this server is in no cluster: 'strake status' and 'strake durability' say what a single machine survives")
 	}
+	keys := a.keyFindings(ctx) // first, since it sends a voter what it has lost
 	refreshReach(ctx, a.ns)
 	if err := a.tally.Wait(ctx); err != nil {
 		return out, err
@@ -101,7 +102,7 @@ func (a *Admin) check(ctx context.Context, _ api.Empty) (out api.ClusterCheck, e
 			"%s cannot take over yet: Strake is copying the metadata there", strings.Join(coming, ", ")).
 			WithAdvice("Wait until 'strake cluster check' exits with 0. With much metadata that takes minutes."))
 	}
-	found = slices.Concat(found, weak, a.lossFindings(units, &sum, len(coming) > 0), a.apartFindings(wanted), a.versionFindings(), a.keyFindings(ctx), groups)
+	found = slices.Concat(found, weak, a.lossFindings(units, &sum, len(coming) > 0), a.apartFindings(wanted), a.versionFindings(), keys, groups)
 	if p, ok := oneCopyFinding(a.ns); ok && p.Level == problem.Info { // a warning is among the problems
 		found = append(found, p)
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/kv/raft"
@@ -88,6 +89,10 @@ func checkSuccessor(ctx context.Context, ns *Nodes, p *Peer) error {
 	ctx, cancel := context.WithTimeout(ctx, r.Status().Strain.Stretch(2*heartbeatTimeout))
 	defer cancel()
 	status, err := peer.SendHeartbeat(ctx, p.Link, newHeartbeat(ns))
+	var trial peer.Reach
+	if err == nil {
+		trial, _ = peer.Call[peer.Reach](ctx, p.Link, peer.OpReach, peer.ReachRequest{}) // an earlier release may not know the call
+	}
 	p.mu.Lock()
 	keysErr := p.keysErr
 	p.mu.Unlock()
@@ -100,6 +105,8 @@ func checkSuccessor(ctx context.Context, ns *Nodes, p *Peer) error {
 		return errors.New("the disk of its metadata is nearly full")
 	case keysErr != nil:
 		return keysErr
+	case trial.CannotLead != "":
+		return errors.New(trial.CannotLead)
 	case ns.clocks().cluster(now).skew(status.Clock(now)).Abs() > MaxClockSkew:
 		return errors.New("its clock is wrong")
 	case r.AwaitInSync(ctx, ns.o.Term.RaftID(p.Number)) != nil:
@@ -114,9 +121,18 @@ func (ns *Nodes) inSync(p *Peer) bool {
 	return err == nil && status.Trouble == "" && ns.isVoter(p.Number)
 }
 
-// successors returns the voters that could lead next, best first. They are in sync, are not witnesses and have a
-// correct clock. Slow or nearly full voters come last, and draining ones are returned only if there is no other.
+// successors returns the candidates whose rehearsal has not failed.
 func successors(ns *Nodes) []member.NodeID {
+	return slices.DeleteFunc(candidates(ns), func(n member.NodeID) bool {
+		p := ns.Peer(n)
+		return p == nil || p.lastReach().CannotLead != ""
+	})
+}
+
+// candidates returns the voters that could win the next term, best first. They are in sync, are not witnesses and have a
+// correct clock. Voters that are slow, nearly full or lack files come last, and draining ones are returned only if there
+// is no other.
+func candidates(ns *Nodes) []member.NodeID {
 	var fit, strained, draining []member.NodeID
 	slow := slowNodes(ns)
 	now := time.Now()
@@ -130,7 +146,7 @@ func successors(ns *Nodes) []member.NodeID {
 		switch m := ns.Member(p.Number); {
 		case m.AdminState == member.Draining:
 			draining = append(draining, p.Number)
-		case status.Full || slow[m.Name].Text != "":
+		case status.Full || slow[m.Name].Text != "" || len(p.lastReach().BadFiles) > 0:
 			strained = append(strained, p.Number)
 		default:
 			fit = append(fit, p.Number)

@@ -28,7 +28,7 @@ func (ns *Nodes) Problems(ctx context.Context) (out []problem.Problem) {
 		return ns.settings.problems()
 	}
 	out = slices.Concat(ns.historyProblems(), ns.settings.problems(),
-		ns.voterProblems(), ns.adminStateProblems(), clockProblems(c.Nodes), ns.togetherProblems(ctx), slowProblems(ns))
+		ns.voterProblems(), ns.adminStateProblems(), clockProblems(c.Nodes), ns.togetherProblems(ctx), slowProblems(ns), mountProblems(ns))
 	if p, ok := oneCopyFinding(ns); ok && p.Level != problem.Info {
 		out = append(out, p)
 	}
@@ -51,6 +51,18 @@ func (ns *Nodes) Problems(ctx context.Context) (out []problem.Problem) {
 		for _, text := range v.Problems {
 			out = append(out, problem.New("node_drive", problem.Warning, v.Name, "node %s: %s", v.Name, text).
 				WithAdvice("Mount the disk there, or correct the [[drive]] in the configuration of that node and restart it."))
+		}
+	}
+	return out
+}
+
+// mountProblems reports the configured mounts that keep failing.
+func mountProblems(ns *Nodes) (out []problem.Problem) {
+	for _, p := range ns.Peers() {
+		if _, status, _, err := p.Status(); err == nil && len(status.MountTrouble) > 0 {
+			name := ns.Member(p.Number).Name
+			out = append(out, problem.New("node_mount", problem.Warning, name, "node %s cannot mount %s", name, strings.Join(status.MountTrouble, "; ")).
+				WithAdvice("Remove the cause on that node, or change its fuse.mount. Strake tries again every few seconds."))
 		}
 	}
 	return out
@@ -192,6 +204,7 @@ func (ns *Nodes) voterProblems() (out []problem.Problem) {
 		if err == nil {
 			out = append(out, ownProblems(ns.Member(p.Number).Name, &status)...)
 		}
+		out = append(out, rehearsalProblems(ns, p)...)
 		if err == nil && status.Full && status.Trouble == "" && p.Number != ns.o.Term.Number() {
 			out = append(out, fullVoterProblem(ns, ns.Member(p.Number).Name))
 		}

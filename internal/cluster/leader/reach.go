@@ -10,13 +10,14 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
+	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/store/survival"
 )
 
 // The leader may reach every node and bucket while its possible successors do not. Each successor therefore tests
-// its own connections, so that status does not promise a failover that would fail (D16).
+// its own connections, and rehearses the start of a term, so that status does not promise a failover that would fail (D16).
 const (
 	reachNodesEvery   = 5 * time.Second
 	reachInGroupEvery = time.Minute      // each probe costs a TLS handshake, on a port that group 0 also probes
@@ -54,7 +55,7 @@ func askReach(ctx context.Context, ns *Nodes, p *Peer, force bool) {
 		every = reachBucketsRetry
 	}
 	if !force && was.started == next.started && slices.Equal(was.buckets, next.buckets) && now.Sub(was.bucketsAt).Abs() < every {
-		if age := now.Sub(was.nodesAt).Abs(); (age < reachNodesEvery || ns.o.Member != nil && age < reachInGroupEvery) && len(was.Nodes) == 0 {
+		if age := now.Sub(was.nodesAt).Abs(); (age < reachNodesEvery || ns.o.Member != nil && age < reachInGroupEvery) && was.passed() {
 			return
 		}
 		q.Buckets, next.bucketsAt, next.Buckets = nil, was.bucketsAt, was.Buckets
@@ -73,7 +74,7 @@ func askReach(ctx context.Context, ns *Nodes, p *Peer, force bool) {
 	for _, b := range q.Buckets {
 		ns.n.Meter.Counts(b.Where).AddGet() // the only request that other nodes make to a bucket
 	}
-	if next.Nodes = got.Nodes; q.Buckets != nil {
+	if next.Nodes, next.Rehearsal = got.Nodes, got.Rehearsal; q.Buckets != nil {
 		next.Buckets = got.Buckets
 	}
 	p.mu.Lock()
@@ -81,6 +82,39 @@ func askReach(ctx context.Context, ns *Nodes, p *Peer, force bool) {
 	if p.reach.nodesAt.Equal(was.nodesAt) || force { // else a forced trial has overtaken this one
 		p.reach = next
 	}
+	if next.CannotLead != "" && was.CannotLead == "" { // it may have lost the password that it was sent
+		p.keysSent = time.Time{}
+	}
+}
+
+// passed reports whether the tests that cost nothing found no fault. Otherwise they are repeated with each heartbeat.
+func (r *reachReport) passed() bool { return len(r.Nodes)+len(r.BadFiles) == 0 && r.CannotLead == "" }
+
+// rehearsalProblems reports what would fail if a voter became the leader.
+func rehearsalProblems(ns *Nodes, p *Peer) (out []problem.Problem) {
+	if !ns.inSync(p) || p.Number == ns.o.Term.Number() {
+		return nil
+	}
+	name := ns.Member(p.Number).Name
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if why := p.reach.CannotLead; why != "" && p.keysErr == nil { // that one is reported elsewhere
+		out = append(out, problem.New("voter_cannot_lead", problem.Warning, name, "node %s could not become the leader: %s", name, why).
+			WithAdvice("%s", rehearsalAdvice))
+	}
+	if bad := p.reach.BadFiles; len(bad) > 0 {
+		out = append(out, problem.New("voter_files", problem.Warning, name, "node %s lacks files that it needs as the leader: %s", name, strings.Join(bad, "; ")).
+			WithAdvice("%s", rehearsalAdvice))
+	}
+	return out
+}
+
+const rehearsalAdvice = "Remove the cause on that node. Strake tries again by itself."
+
+// RehearseTakeover is TakeoverObstacle after all successors have repeated their tests.
+func RehearseTakeover(ctx context.Context, ns *Nodes, gone func(member.Member) bool) *survival.Obstacle {
+	refreshReach(ctx, ns)
+	return TakeoverObstacle(ns, gone)
 }
 
 func (p *Peer) lastReach() reachReport {
@@ -117,7 +151,7 @@ func TakeoverObstacle(ns *Nodes, gone func(member.Member) bool) *survival.Obstac
 		Todo: "See 'strake cluster status': a witness, or a node whose clock is wrong, cannot lead.",
 	}
 	electable := false
-	for _, n := range successors(ns) {
+	for _, n := range candidates(ns) {
 		if p := ns.Peer(n); p != nil && !gone(ns.Member(n)) {
 			switch o := obstacleOf(ns, p, gone); {
 			case o == nil:
@@ -146,6 +180,9 @@ func obstacleOf(ns *Nodes, p *Peer, gone func(member.Member) bool) *survival.Obs
 			Stops: true, Text: "node " + name + " cannot open the keys",
 			Todo: "Start its server with the option that unlocks the leader's keys, such as --password-file.",
 		}
+	}
+	if report.CannotLead != "" {
+		return &survival.Obstacle{Stops: true, Text: "node " + name + " could not become the leader: " + report.CannotLead, Todo: rehearsalAdvice}
 	}
 	var cut []string
 	hasDrives := false

@@ -98,6 +98,8 @@ type NodeStatus struct {
 	Full bool `json:"full,omitempty"`
 	// Delayed lists the drives whose calls took long at this node since the last heartbeat.
 	Delayed []fsapi.DriveID `json:"delayed,omitempty"`
+	// MountTrouble says why the node's configured mounts keep failing.
+	MountTrouble []string `json:"mount_trouble,omitempty"`
 	// Witness is set if the node votes but cannot lead.
 	Witness bool `json:"witness,omitempty"`
 	Features

@@ -28,6 +28,20 @@ func (x *Node) Check(s peer.Settings) error {
 	return x.checkFiles(was.Files(), &now)
 }
 
+// CheckFilesInUse returns an error, of one line for each, about the files that a leader's doors and alerts could not use now.
+func (x *Node) CheckFilesInUse() error {
+	now := x.Live.Now()
+	unused := now.Files()
+	maps.DeleteFunc(unused, func(key, _ string) bool {
+		section, _, _ := strings.Cut(key, ".")
+		if section == "tls" {
+			return now.TLS.Mode == "files"
+		}
+		return !slices.Contains(config.Doors(), section) || now.ListenOf(section) != ""
+	})
+	return x.checkFiles(unused, now)
+}
+
 // checkFiles verifies that the files newly named in now are readable, and that changed certificates match their
 // keys.
 func (x *Node) checkFiles(was map[string]string, now *config.Config) error {
@@ -44,7 +58,8 @@ func (x *Node) checkFiles(was map[string]string, now *config.Config) error {
 	if len(errs) > 0 {
 		return errors.Join(errs...)
 	}
-	for cert, path := range files {
+	for _, cert := range slices.Sorted(maps.Keys(files)) {
+		path := files[cert]
 		stem, ok := strings.CutSuffix(cert, "cert")
 		if key := stem + "key"; ok && (path != was[cert] || files[key] != was[key]) {
 			section, _, _ := strings.Cut(cert, ".")

@@ -214,6 +214,12 @@ func (d *Drills) layout() *drill.Layout {
 		l.Voters = func(lost func(string) bool) (int, int) {
 			return n.Nodes.VotesWithout(func(m member.Member) bool { return lost(m.Name) })
 		}
+		l.Takeover = func(ctx context.Context, lost func(string) bool) string {
+			if o := leader.RehearseTakeover(ctx, n.Nodes, func(m member.Member) bool { return lost(m.Name) }); o != nil {
+				return o.Text
+			}
+			return ""
+		}
 	}
 	groupDisks(l.Places)
 	return l

@@ -180,6 +180,7 @@ type NoticeOptions struct {
 	Backups  *backup.Manager
 	Jobs     *admin.Jobs
 	Uplink   *Uplink // gets the events of a further group, whose log has only its conditions, in memory
+	Failover bool    // this is a leader of voters, which must start despite a bad receiver
 
 	ChangeSettings func(context.Context, api.SettingsChange) (api.SettingsChanged, error)       // the shared ones
 	Problems       func(context.Context) (found []problem.Problem, unknown []string, err error) // Checker.Problems
@@ -188,10 +189,10 @@ type NoticeOptions struct {
 }
 
 // Start opens the log and watches until ctx ends. It fails with fsapi.Invalid for a bad receiver in the
-// server's own configuration. A bad shared one is a problem.
+// server's own configuration, except with Failover. Otherwise a bad one is a problem.
 func (n *Notices) Start(ctx context.Context, o NoticeOptions) error {
 	node := o.Node
-	if _, err := noticeReceivers(&node.Config.Notify); err != nil {
+	if _, err := noticeReceivers(&node.Config.Notify); err != nil && !o.Failover {
 		return err
 	}
 	path := node.Dir.Notices()

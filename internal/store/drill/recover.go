@@ -111,6 +111,11 @@ func (r *run) do(ctx context.Context) (err error) {
 	if promised && r.surviving == nil && r.out.Fault == "" && r.promised(ctx) {
 		r.fault("status says that this failure is survived, but no metadata would be left")
 	}
+	if r.plan.Takeover != nil && !r.out.Scheduled && r.plan.origin() == fromVoters { // status reports it all the time
+		if why := r.plan.Takeover(ctx, r.plan.dataLost); why != "" {
+			r.fault("the other voters might not take over: %s", why)
+		}
+	}
 	if err := r.walk(ctx); err != nil {
 		return err
 	}
