@@ -196,10 +196,10 @@ func (m *move) deleteSource(ctx context.Context, rec *record) error {
 	if rec.To == 0 {
 		to.volume = o.Volumes.NameOf(rec.ID)
 	}
-	if err := m.awaitLastCopies(ctx, to); err != nil {
-		return err
-	}
-	if rec.From != 0 {
+	if rec.From != 0 { // in group 0, the new route has replaced the source, and its sessions must end at once
+		if err := m.awaitLastCopies(ctx, to); err != nil {
+			return err
+		}
 		if err := m.awaitWebhooks(ctx, rec); err != nil {
 			return err
 		}
