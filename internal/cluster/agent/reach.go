@@ -22,10 +22,10 @@ const reachBucketTimeout = 8 * time.Second
 func answerReach(ctx context.Context, l *Agent, q *peer.ReachRequest) (out peer.Reach, err error) {
 	nodes := make(chan []member.NodeID)
 	go func() { nodes <- l.search.finder.Unreachable(ctx, q.Nodes) }()
-	rehearsal := make(chan peer.Rehearsal)
-	go func() { rehearsal <- rehearse(ctx, l) }()
+	tried := make(chan peer.DryRun)
+	go func() { tried <- dryRun(ctx, l) }()
 	errs := peer.Gather(q.Buckets, func(b peer.ReachBucket) error { return reachBucket(ctx, b) })
-	out = peer.Reach{Nodes: <-nodes, Buckets: map[string]string{}, Rehearsal: <-rehearsal}
+	out = peer.Reach{Nodes: <-nodes, Buckets: map[string]string{}, DryRun: <-tried}
 	for i, err := range errs {
 		if err != nil {
 			out.Buckets[q.Buckets[i].Where] = problem.OneLine(err)

@@ -121,7 +121,7 @@ func (ns *Nodes) inSync(p *Peer) bool {
 	return err == nil && status.Trouble == "" && ns.isVoter(p.Number)
 }
 
-// successors returns the candidates whose rehearsal has not failed.
+// successors returns the candidates whose dry run has not failed.
 func successors(ns *Nodes) []member.NodeID {
 	return slices.DeleteFunc(candidates(ns), func(n member.NodeID) bool {
 		p := ns.Peer(n)

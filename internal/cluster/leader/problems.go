@@ -204,7 +204,7 @@ func (ns *Nodes) voterProblems() (out []problem.Problem) {
 		if err == nil {
 			out = append(out, ownProblems(ns.Member(p.Number).Name, &status)...)
 		}
-		out = append(out, rehearsalProblems(ns, p)...)
+		out = append(out, dryRunProblems(ns, p)...)
 		if err == nil && status.Full && status.Trouble == "" && p.Number != ns.o.Term.Number() {
 			out = append(out, fullVoterProblem(ns, ns.Member(p.Number).Name))
 		}

@@ -17,7 +17,7 @@ import (
 )
 
 // The leader may reach every node and bucket while its possible successors do not. Each successor therefore tests
-// its own connections, and rehearses the start of a term, so that status does not promise a failover that would fail (D16).
+// its own connections, and tries the start of a term, so that status does not promise a failover that would fail (D16).
 const (
 	reachNodesEvery   = 5 * time.Second
 	reachInGroupEvery = time.Minute      // each probe costs a TLS handshake, on a port that group 0 also probes
@@ -74,7 +74,7 @@ func askReach(ctx context.Context, ns *Nodes, p *Peer, force bool) {
 	for _, b := range q.Buckets {
 		ns.n.Meter.Counts(b.Where).AddGet() // the only request that other nodes make to a bucket
 	}
-	if next.Nodes, next.Rehearsal = got.Nodes, got.Rehearsal; q.Buckets != nil {
+	if next.Nodes, next.DryRun = got.Nodes, got.DryRun; q.Buckets != nil {
 		next.Buckets = got.Buckets
 	}
 	p.mu.Lock()
@@ -90,8 +90,8 @@ func askReach(ctx context.Context, ns *Nodes, p *Peer, force bool) {
 // passed reports whether the tests that cost nothing found no fault. Otherwise they are repeated with each heartbeat.
 func (r *reachReport) passed() bool { return len(r.Nodes)+len(r.BadFiles) == 0 && r.CannotLead == "" }
 
-// rehearsalProblems reports what would fail if a voter became the leader.
-func rehearsalProblems(ns *Nodes, p *Peer) (out []problem.Problem) {
+// dryRunProblems reports what would fail if a voter became the leader.
+func dryRunProblems(ns *Nodes, p *Peer) (out []problem.Problem) {
 	if !ns.inSync(p) || p.Number == ns.o.Term.Number() {
 		return nil
 	}
@@ -100,19 +100,19 @@ func rehearsalProblems(ns *Nodes, p *Peer) (out []problem.Problem) {
 	defer p.mu.Unlock()
 	if why := p.reach.CannotLead; why != "" && p.keysErr == nil { // that one is reported elsewhere
 		out = append(out, problem.New("voter_cannot_lead", problem.Warning, name, "node %s could not become the leader: %s", name, why).
-			WithAdvice("%s", rehearsalAdvice))
+			WithAdvice("%s", dryRunAdvice))
 	}
 	if bad := p.reach.BadFiles; len(bad) > 0 {
 		out = append(out, problem.New("voter_files", problem.Warning, name, "node %s lacks files that it needs as the leader: %s", name, strings.Join(bad, "; ")).
-			WithAdvice("%s", rehearsalAdvice))
+			WithAdvice("%s", dryRunAdvice))
 	}
 	return out
 }
 
-const rehearsalAdvice = "Remove the cause on that node. Strake tries again by itself."
+const dryRunAdvice = "Remove the cause on that node. Strake tries again by itself."
 
-// RehearseTakeover is TakeoverObstacle after all successors have repeated their tests.
-func RehearseTakeover(ctx context.Context, ns *Nodes, gone func(member.Member) bool) *survival.Obstacle {
+// DryRunTakeover is TakeoverObstacle after all successors have repeated their tests.
+func DryRunTakeover(ctx context.Context, ns *Nodes, gone func(member.Member) bool) *survival.Obstacle {
 	refreshReach(ctx, ns)
 	return TakeoverObstacle(ns, gone)
 }
@@ -182,7 +182,7 @@ func obstacleOf(ns *Nodes, p *Peer, gone func(member.Member) bool) *survival.Obs
 		}
 	}
 	if report.CannotLead != "" {
-		return &survival.Obstacle{Stops: true, Text: "node " + name + " could not become the leader: " + report.CannotLead, Todo: rehearsalAdvice}
+		return &survival.Obstacle{Stops: true, Text: "node " + name + " could not become the leader: " + report.CannotLead, Todo: dryRunAdvice}
 	}
 	var cut []string
 	hasDrives := false

@@ -10,7 +10,7 @@ import (
 const OpReach = 145
 
 // ReachRequest asks a voter to test its connections to the nodes and buckets that it would need as the leader, and
-// to rehearse the start of a term. It is not sent to witnesses.
+// to try the start of a term. It is not sent to witnesses.
 type ReachRequest struct {
 	Nodes   []member.Member `json:"nodes,omitempty"`
 	Buckets []ReachBucket   `json:"buckets,omitempty"`
@@ -23,16 +23,16 @@ type ReachBucket struct {
 	Keys  *api.BucketKeys `json:"keys,omitempty"` // nil: the node looks for credentials of its own
 }
 
-// Reach lists the nodes and buckets that a voter could not reach, and the result of its rehearsal.
+// Reach lists the nodes and buckets that a voter could not reach, and the result of its dry run.
 type Reach struct {
 	Nodes   []member.NodeID   `json:"nodes,omitempty"`
 	Buckets map[string]string `json:"buckets,omitempty"` // the cause, by ReachBucket.Where
-	Rehearsal
+	DryRun
 }
 
-// Rehearsal is what a voter found when it tried what the start of a term needs on its machine. Nodes of earlier releases
+// DryRun is what a voter found when it tried what the start of a term needs on its machine. Nodes of earlier releases
 // report nothing.
-type Rehearsal struct {
+type DryRun struct {
 	CannotLead string   `json:"cannot_lead,omitempty"` // why the start would fail
 	BadFiles   []string `json:"bad_files,omitempty"`   // certificates and the like: it could lead, but their doors would fail
 }

@@ -215,7 +215,7 @@ func (d *Drills) layout() *drill.Layout {
 			return n.Nodes.VotesWithout(func(m member.Member) bool { return lost(m.Name) })
 		}
 		l.Takeover = func(ctx context.Context, lost func(string) bool) string {
-			if o := leader.RehearseTakeover(ctx, n.Nodes, func(m member.Member) bool { return lost(m.Name) }); o != nil {
+			if o := leader.DryRunTakeover(ctx, n.Nodes, func(m member.Member) bool { return lost(m.Name) }); o != nil {
 				return o.Text
 			}
 			return ""

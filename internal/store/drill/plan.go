@@ -59,7 +59,7 @@ type Layout struct {
 	// Voters counts the voters that are up and not lost, and how many are a majority;
 	// nil: the metadata is not replicated between nodes.
 	Voters func(lost func(node string) bool) (left, need int)
-	// Takeover has the voters rehearse a failover, and returns why those that are not lost might not serve all files, or "".
+	// Takeover has the voters try a failover, and returns why those that are not lost might not serve all files, or "".
 	// It is set with Voters.
 	Takeover func(ctx context.Context, lost func(node string) bool) string
 	// UnsyncedBytes were written, but are in memory only.

@@ -21,7 +21,7 @@ import (
 
 // A voter opens the store only when it has won a term, and so would notice too late that it cannot. It therefore tries what
 // that needs on its own machine whenever the leader asks, so that status promises no failover that would fail (D16).
-// A rehearsal writes nothing. Each metadata group has its own.
+// A dry run writes nothing. Each metadata group has its own.
 
 // keyTrialTimeout bounds one attempt to open the keyring, which may call a key service.
 const keyTrialTimeout = 8 * time.Second
@@ -33,8 +33,8 @@ type keyTrial struct {
 	err   error
 }
 
-// rehearse tries what the start of a term needs.
-func rehearse(ctx context.Context, l *Agent) (out peer.Rehearsal) {
+// dryRun tries what the start of a term needs.
+func dryRun(ctx context.Context, l *Agent) (out peer.DryRun) {
 	if err := cmp.Or(tryKeys(ctx, l), tryAuditLog(&l.Node)); err != nil {
 		out.CannotLead = problem.OneLine(err)
 	}

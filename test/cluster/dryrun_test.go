@@ -12,8 +12,8 @@ import (
 	"github.com/strakefs/strake/internal/core/ditto"
 )
 
-// TestVotersRehearse: a voter that could not start a term does not count, and one that has lost its password gets it again.
-func TestVotersRehearse(t *testing.T) {
+// TestVotersTryTheirStart: a voter that could not start a term does not count, and one that has lost its password gets it again.
+func TestVotersTryTheirStart(t *testing.T) {
 	const auditLog = "audit.log"
 	n := newNetwork(t)
 	all := n.trio("hot:2", 0)
