@@ -16,25 +16,35 @@ type Point struct {
 }
 
 // pointAfter returns the newest point that a recovery from a failure can restore, and the drives of its tier. It returns nil if the
-// failure spares the hottest drives, or no tier with a point.
+// failure leaves no tier with a point, or hotter drives that have all data.
 func (s *Store) pointAfter(f *Failure) (best *Point, on []Drive) {
 	for i := range s.Points {
 		p := &s.Points[i]
 		var own []Drive
-		spared, needed := true, false
+		spared, hotterLeft := true, false
 		for _, d := range s.Drives {
 			switch colder := fsapi.TierRank(d.Tier) - fsapi.TierRank(p.Tier); {
 			case f.takes(d.Place):
-				spared, needed = spared && colder < 0, true
+				spared = spared && colder < 0
+			case colder < 0:
+				hotterLeft = true
 			case colder == 0:
 				own = append(own, d)
 			}
 		}
-		if spared && needed && len(own) > 0 && s.coversAll(p) && (best == nil || p.At.After(best.At)) {
+		if spared && (!hotterLeft || f.Unreadable.Segments > 0) && len(own) > 0 && s.coversAll(p) && (best == nil || p.At.After(best.At)) {
 			best, on = p, own
 		}
 	}
 	return best, on
+}
+
+// completeAt returns api.Verdict.CompleteAt.
+func (s *Store) completeAt(f *Failure) *time.Time {
+	if p, _ := s.pointAfter(f); p != nil && !p.At.IsZero() && !p.Partial {
+		return &p.At
+	}
+	return nil
 }
 
 // coversAll reports whether a point speaks for all files that lag. It says nothing of those whose last copy is on a hotter

@@ -58,14 +58,15 @@ func (s *Store) verdict(f *Failure, cost *api.SurvivalFailure) *api.Verdict {
 		set(api.OutcomePending, lastMoments, s.reasonPrefix(f)+"the newest names and small writes would be missing: "+s.Unmirrored)
 	case !cost.Survives:
 		set(api.OutcomePending, lastMoments, "the newest changes are still being copied")
+		if s.completeAt(f) != nil { // on a slow line the metadata can lag by minutes, too
+			v.Why += s.describePoint(f)
+		}
 	case cost.LosesDataDir && !s.Voters && f.Kind != api.LossDisk:
 		set(api.OutcomeSafe, "nothing is lost", "the recovery kit brings the files back")
 	default:
 		set(api.OutcomeSafe, "nothing is lost", "")
 	}
-	if p, _ := s.pointAfter(f); p != nil && !p.At.IsZero() && !p.Partial {
-		v.CompleteAt = &p.At
-	}
+	v.CompleteAt = s.completeAt(f)
 	if withKit := *v; s.NoKit && cost.LosesDataDir && !s.Voters {
 		with := s.reasonPrefix(f)
 		if with != "" {
