@@ -180,7 +180,7 @@ func (c *sambaEnableCmd) prepareBackups(ctx context.Context, server *client.Clie
 	}
 	create := api.VolumeCreate{Name: volume, Policy: "trash=off", QuotaBytes: limit}
 	for setting := range strings.FieldsSeq(files.Explicit) {
-		if strings.HasPrefix(setting, "copies=") { // with fewer copies, the store as a whole would tolerate fewer failures
+		if c.Volume != "" && strings.HasPrefix(setting, "copies=") { // those of the default volume are inherited
 			create.Policy += " " + setting
 		}
 	}

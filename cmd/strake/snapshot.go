@@ -269,7 +269,7 @@ type scheduleSetCmd struct {
 	Monthly *int   `help:"Monthly snapshots to keep." placeholder:"N"`
 	Protect *bool  `help:"Allow only commands on the server itself to delete these snapshots or to lower their number." negatable:""`
 	GiveWay *bool  `help:"When a write needs their space, delete the oldest early, except the last 7 daily ones." negatable:""`
-	Inherit bool   `help:"Let the volume of an S3 bucket follow the default volume's schedule again."`
+	Inherit bool   `help:"Let the volume follow the default volume's schedule again."`
 	yesFlag
 }
 

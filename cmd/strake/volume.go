@@ -42,6 +42,7 @@ func (c *volumeCreateCmd) Run(g *globals) error {
 		Hash: c.Hash, Normalization: c.Normalization,
 	}, func(w io.Writer, v api.Volume) {
 		fmt.Fprintf(w, "made volume %s\n", v.Name)
+		printWarning(v.Warning)
 		warnHidden(w, &v)
 	})
 }

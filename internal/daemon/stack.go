@@ -187,7 +187,7 @@ func (s *stack) start(ctx context.Context) error {
 	st.Run(writing, "replicas", s.sites.Run)
 	st.Run(writing, "routes", s.routes.Run)
 	st.Run(writing, "volume moves", s.moves.Run)
-	st.Run(writing, "deleted buckets", s.admin.Buckets.Run)
+	st.Run(writing, "inheritance and deleted buckets", s.admin.Buckets.Run)
 	return nil
 }
 

@@ -71,7 +71,7 @@ type AdminOptions struct {
 	MayServe  func(context.Context) error           // why clients would not be served now; it confirms the majority
 	Authority func(context.Context) ([]byte, error) // certs.Set.AuthorityPair
 
-	// RaiseCopies gives a second copy to the volumes on the tiers for which Autopilot.TwoCopies is true.
+	// RaiseCopies gives the store a second copy if Autopilot.TwoCopies is true for the tier of its only one.
 	RaiseCopies func(context.Context) error
 	// HandOverMounts starts replacing the server's in-process mounts, as each becomes idle, with mounts that
 	// survive its restart. It returns those that are still in use, and does not wait.

@@ -33,9 +33,9 @@ var (
 	SetSchedule = JSON[api.ScheduleSet, api.Schedule]{post("/v1/admin/snapshots/schedules",
 		"Change a volume's schedule: what is not given stays. Zeros for all end it.")}
 	InheritableSchedule = JSON[api.Named, api.Schedule]{get("/v1/admin/snapshots/schedules/inherit",
-		"The default volume's schedule, if the named volume is an S3 bucket that can follow it.")}
+		"The default volume's schedule, if the named volume can follow it.")}
 	InheritSchedule = JSON[api.Named, api.Empty]{post("/v1/admin/snapshots/schedules/inherit",
-		"Let an S3 bucket follow the default volume's schedule again. First give it an equal one.")}
+		"Let a volume follow the default volume's schedule again. First give it an equal one.")}
 	Clone = Stream[api.Clone, api.CopyEvent]{post("/v1/admin/clone", "Copy a file or directory by sharing its content.")}
 )
 

@@ -147,9 +147,9 @@ func New(o Options) *API {
 		locks:  lockAdmin{volumes: o.Volumes, routes: o.Routes},
 		server: serverAdmin{users: o.Users, shares: o.Shares},
 	}
-	buckets := &inheritance{admin: a.Volumes, snapshots: snapshots, groups: o.Groups, self: client.Dial("", "", o.Node.Dir.Path), wake: make(chan struct{}, 1)}
-	a.Volumes.buckets, a.paths.buckets, a.Metadata.buckets = buckets, buckets, buckets
-	a.Buckets = &Buckets{inheritance: buckets, settings: o.Settings, clock: clk, log: log}
+	inherited := &inheritance{admin: a.Volumes, snapshots: snapshots, groups: o.Groups, self: client.Dial("", "", o.Node.Dir.Path), wake: make(chan struct{}, 1)}
+	a.Volumes.inherited, a.paths.inherited, a.Metadata.inherited = inherited, inherited, inherited
+	a.Buckets = &Buckets{inheritance: inherited, settings: o.Settings, clock: clk, log: log}
 	a.Kits = &Kits{node: o.Node, meta: o.Meta, drives: table, nodes: o.Nodes, keys: a.keys, metadata: a.Metadata}
 	a.paths.ownVolume = a.trash.ownVolume
 	a.Risks = &Risks{Copies: a.Copies, groups: o.Groups, routes: o.Routes, kits: a.Kits}

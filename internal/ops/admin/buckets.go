@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -47,7 +46,7 @@ const (
 	maxBucketVolumes = 1000
 	reapInterval     = 10 * time.Minute
 	// inheritInterval is how often Run polls for changes of the default volume that bypass the commands, such as
-	// a policy set through an extended attribute. inheritRetry replaces it while a bucket may be out of date.
+	// a policy set through an extended attribute. inheritRetry replaces it while a volume may be out of date.
 	inheritInterval, inheritRetry = 30 * time.Second, 5 * time.Second
 )
 
@@ -61,7 +60,7 @@ func (h *Buckets) Create(ctx context.Context, name string, setUp func(vfs.FS) er
 		return false, err
 	}
 	ctx = context.WithoutCancel(ctx)
-	before, _, _ := h.defaults(ctx) // update reports an error
+	before, _ := h.defaults(ctx) // update reports an error
 	req.Name = route.NewBucketPrefix + name
 	if err := h.delete(ctx, req.Name); err != nil { // left over from a failed attempt
 		return false, err
@@ -84,7 +83,7 @@ func (h *Buckets) Create(ctx context.Context, name string, setUp func(vfs.FS) er
 	if err == nil {
 		err = h.rename(ctx, req.Name, name)
 	}
-	if now, _, _ := h.defaults(ctx); !maps.Equal(before, now) { // a concurrent pass skips volumes that are still being created
+	if now, _ := h.defaults(ctx); now != before { // a concurrent pass skips volumes that are still being created
 		h.done.Store(nil)
 		chans.Wake(h.wake)
 	}
@@ -163,7 +162,7 @@ func (h *Buckets) delete(ctx context.Context, volume string) error {
 	return volumes.IgnoreNotExist(err)
 }
 
-// Run passes changes of the default volume on to the buckets, and deletes the volumes of deleted and half-made buckets
+// Run passes changes of the default volume on to the others, and deletes the volumes of deleted and half-made buckets
 // when they hold nothing any more, until ctx ends.
 func (h *Buckets) Run(ctx context.Context) error {
 	for reap := h.clock.After(reapInterval); h.admin.config.Group == 0; {
@@ -181,20 +180,22 @@ func (h *Buckets) Run(ctx context.Context) error {
 				h.log.Warn("cannot delete the volume of a deleted bucket; retrying", "err", err)
 			}
 			reap = h.clock.After(reapInterval)
-			h.done.Store(nil) // a group may have been restored from a backup
+			if !h.admin.routes.Empty() {
+				h.done.Store(nil) // a group may have been restored from a backup
+			}
 		}
 	}
 	return nil
 }
 
-// Problems reports the buckets that a change of the default volume has not reached (D15).
+// Problems reports the volumes that a change of the default volume has not reached (D15).
 func (h *Buckets) Problems() []problem.Problem {
 	err := h.failure.Load()
 	if err == nil {
 		return nil
 	}
 	return []problem.Problem{problem.New("bucket_policy_pending", problem.Warning, "", "%s%s", behindText, problem.OneLine(*err)).
-		WithAdvice("Strake keeps trying. 'strake volume list' shows the policy of each bucket, and its group.")}
+		WithAdvice("Strake keeps trying. 'strake volume list' shows the policy of each volume, and its group.")}
 }
 
 // Reap deletes the volumes that have expired at the time now.

@@ -23,17 +23,20 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/door/rest"
-	"github.com/strakefs/strake/internal/door/s3"
 	"github.com/strakefs/strake/internal/store/volumes"
 )
 
 const (
-	// inheritedPrefix, followed by the original number of a bucket's volume, names the setting that holds its
+	// inheritedPrefix, followed by the original number of a volume, names the setting that holds its
 	// inheritRecord. The setting is in group 0, whichever group has the volume.
 	inheritedPrefix = "volume.inherits."
 	maxInherited    = 8 // values that a record remembers for a key
 
 	copiesKey, scheduleKey = "copies", "schedule"
+
+	// Flags of an inheritRecord. Their entry is the empty value, which every volume has for an unknown key.
+	plainKey       = "plain"       // the volume is no S3 bucket, so copies is the only policy key that it can inherit
+	unprotectedKey = "unprotected" // it inherits the schedule without api.Schedule.Protected
 )
 
 // inheritRecord has an entry for each policy key that a volume inherits from the default volume. The entry lists
@@ -57,26 +60,49 @@ func rulesOf(policyText string, s api.Schedule) rules {
 	return r
 }
 
-// covers reports whether the copies of r are at least as safe as those of other.
-func (r rules) covers(other rules) bool {
-	have, err := policy.Parse("copies=" + r[copiesKey])
-	want, werr := policy.Parse("copies=" + other[copiesKey])
-	return err == nil && werr == nil && fsapi.Covers(have.Copies, want.Copies)
+// copies returns the copies in r, or nil if they cannot be parsed.
+func (r rules) copies() []policy.Copy {
+	p, _ := policy.Parse("copies=" + r[copiesKey])
+	return p.Copies
 }
 
-// inheritance propagates the default volume's root storage policy and snapshot schedule to the volumes of S3
-// buckets, so that they are protected like top-level directories. It writes the policy in the volume's record, so
-// a policy on the bucket's root directory takes precedence. Safe for concurrent use.
+// covers reports whether the copies of r are at least as safe as those of other.
+func (r rules) covers(other rules) bool {
+	have, want := r.copies(), other.copies()
+	return len(have) > 0 && len(want) > 0 && fsapi.Covers(have, want)
+}
+
+// protection is the storage policy at the root of the default volume, and its snapshot schedule. They are the store's.
+type protection struct {
+	policy   string
+	schedule api.Schedule
+}
+
+// forVolume returns what a volume with the record rec should have of p.
+func (p protection) forVolume(rec inheritRecord) (rules, api.Schedule) {
+	p.schedule.Protected = p.schedule.Protected && rec[unprotectedKey] == nil
+	return rulesOf(p.policy, p.schedule), p.schedule
+}
+
+// inheritance propagates the store's protection to the other volumes of all groups: the copies and the snapshot schedule
+// to each, and the whole storage policy to those of S3 buckets, which stand for top-level directories. It writes the
+// policy in the volume's record, so a policy on the root directory takes precedence. Safe for concurrent use.
 type inheritance struct {
 	admin     *Volumes
 	snapshots *snapshotAdmin
 	groups    *group.Groups
 	self      *client.Client // this server, which passes requests on to the group of their volume
 
-	locks   keymutex.Mutex        // keyed by setting name, to change a volume with its record; key "" covers a pass and is taken first
-	done    atomic.Pointer[rules] // the rules that all buckets have received; nil if a pass is due
-	failure atomic.Pointer[error] // of the last pass; nil: none
-	wake    chan struct{}         // of Buckets.Run
+	locks   keymutex.Mutex            // keyed by setting name, to change a volume with its record; key "" covers a pass and is taken first
+	done    atomic.Pointer[passInput] // of the last pass that reached all volumes; nil if a pass is due
+	failure atomic.Pointer[error]     // of the last pass; nil: none
+	wake    chan struct{}             // of Buckets.Run
+}
+
+// passInput changes when a pass is due.
+type passInput struct {
+	protection
+	newest fsapi.VolumeID // of this group: a site replica is made without a record
 }
 
 func (h *inheritance) setting(id uint32) string {
@@ -85,38 +111,39 @@ func (h *inheritance) setting(id uint32) string {
 
 // load returns nil for a volume without a record.
 func (h *inheritance) load(ctx context.Context, id uint32) (rec inheritRecord, err error) {
-	_, err = h.admin.meta.SettingJSON(ctx, h.setting(id), "the inherited policy of a bucket", &rec)
+	_, err = h.admin.meta.SettingJSON(ctx, h.setting(id), "the inherited policy of a volume", &rec)
 	return rec, err
 }
 
-// defaults returns the rules at the root of the default volume, and the schedule among them.
-func (h *inheritance) defaults(ctx context.Context) (rules, api.Schedule, error) {
+// defaults returns the store's protection.
+func (h *inheritance) defaults(ctx context.Context) (protection, error) {
 	v, err := h.admin.volumes.Get("")
 	if err != nil {
-		return nil, api.Schedule{}, err
+		return protection{}, err
 	}
 	_, effective, err := v.Local.EffectivePolicy(ctx, fsapi.RootIno)
 	stored, serr := h.admin.volumes.Schedule(ctx, v.ID)
-	s := volumes.ScheduleOf(v, stored)
-	return rulesOf(effective.String(), s), s, cmp.Or(err, serr)
+	return protection{effective.String(), volumes.ScheduleOf(v, stored)}, cmp.Or(err, serr)
 }
 
-// sync brings all buckets up to date. It asks no group if the default volume is unchanged since its last success.
+// sync brings all volumes up to date. It asks no group if the default volume is unchanged since its last success.
 func (h *inheritance) sync(ctx context.Context) error {
 	unlock, err := h.locks.LockContext(ctx, "")
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	if groups, err := h.groups.AllRecords(ctx); err != nil || len(groups) == 0 && h.admin.routes.Empty() && !h.hasRecords(ctx) {
-		return err
+	local := h.admin.volumes.All()
+	if len(local) == 0 || h.admin.drives.Guard.ReadOnly() || len(local) == 1 && h.admin.routes.Empty() && !h.hasRecords(ctx) {
+		return nil
 	}
-	want, _, err := h.defaults(ctx)
-	if done := h.done.Load(); err != nil || done != nil && maps.Equal(*done, want) {
-		return err
+	store, err := h.defaults(ctx)
+	in := passInput{store, local[len(local)-1].ID}
+	if done := h.done.Load(); err != nil || done != nil && *done == in {
+		return volumes.IgnoreNotExist(err) // volume.name may name no volume
 	}
-	h.done.Store(&want) // before the pass, which resets it if a volume is moving or unreachable
-	if err := h.pass(rest.AsServer(ctx), want); err != nil {
+	h.done.Store(&in) // before the pass, which resets it if a volume is moving or unreachable
+	if err := h.pass(rest.AsServer(ctx), store); err != nil {
 		h.done.Store(nil)
 		h.failure.Store(&err)
 		return err
@@ -130,8 +157,8 @@ func (h *inheritance) hasRecords(ctx context.Context) (found bool) {
 	return found || err != nil
 }
 
-// pass updates each bucket that it can. Its error names the others.
-func (h *inheritance) pass(ctx context.Context, want rules) error {
+// pass updates each volume that it can. Its error names the others.
+func (h *inheritance) pass(ctx context.Context, store protection) error {
 	list, err := h.admin.List(ctx, api.VolumesReq{Buckets: true})
 	if err != nil {
 		return err
@@ -148,16 +175,19 @@ func (h *inheritance) pass(ctx context.Context, want rules) error {
 		case failed != nil:
 		case v.Error != "" || groupErrs[v.Group] != nil:
 			h.done.Store(nil)
-			if rec.lacks(want) || len(rec) > 0 && h.failure.Load() != nil {
+			if want, _ := store.forVolume(rec); rec.lacks(want) || len(rec) > 0 && h.failure.Load() != nil {
 				failed = cmp.Or(groupErrs[v.Group], errors.New(v.Error))
 			}
-		case rec != nil || s3.IsOwnVolume(v.BucketSettings):
+		default:
+			if rec == nil {
+				h.admin.names.Lock(v.Name)() // a volume that is being created gets its record from begin
+			}
 			failed = h.update(ctx, v, rulesOf(v.Policy, schedules[route.RemoteName{Group: v.Group, Name: cmp.Or(v.NameInGroup, v.Name)}]))
 			if v.Moving != nil || h.admin.moves.Refuse(v.Name) != nil { // the target may have copied the earlier rules
 				h.done.Store(nil)
 			}
 		}
-		if failed != nil {
+		if failed != nil && h.admin.volumes.NameOf(fsapi.VolumeID(v.ID)) != "" { // else it was deleted meanwhile
 			behind, err = append(behind, v.Name), cmp.Or(err, failed)
 		}
 	}
@@ -210,21 +240,22 @@ func (h *inheritance) prune(ctx context.Context) error {
 	return h.admin.meta.ChangeSettings(ctx, gone)
 }
 
-// update sends the default volume's values of the inherited keys to a bucket's volume. has holds the volume's
+// update sends the default volume's values of the inherited keys to a volume. has holds the volume's
 // current rules.
 func (h *inheritance) update(ctx context.Context, v *api.Volume, has rules) error {
 	defer h.locks.Lock(h.setting(v.ID))()
-	want, s, err := h.defaults(ctx)
+	store, err := h.defaults(ctx)
 	rec, lerr := h.load(ctx, v.ID)
 	if err != nil || lerr != nil {
 		return cmp.Or(err, lerr)
 	}
 	was := maps.Clone(rec)
 	if rec == nil {
-		if rec, err = h.firstRecord(ctx, v, has, want); err != nil {
+		if rec, err = h.firstRecord(ctx, v, has, store); err != nil {
 			return err
 		}
 	}
+	want, s := store.forVolume(rec)
 	var pairs []string
 	var reschedule bool
 	for key, sent := range rec {
@@ -255,29 +286,6 @@ func (h *inheritance) update(ctx context.Context, v *api.Volume, has rules) erro
 	return err
 }
 
-// firstRecord decides which keys a volume inherits. A new one inherits all. Earlier releases did not record whether a
-// value that differs is the volume's own or merely old, so it is replaced only to add copies or a first schedule.
-func (h *inheritance) firstRecord(ctx context.Context, v *api.Volume, has, want rules) (inheritRecord, error) {
-	_, unmarked := h.admin.meta.Setting(ctx, explicitSetting(v.ID))
-	rec := inheritRecord{}
-	for _, key := range append(policy.Keys(), scheduleKey) {
-		gains := key == scheduleKey && has[key] == "" || key == copiesKey && unmarked != nil && want.covers(has)
-		if gains || has[key] == want[key] || strings.HasPrefix(v.Name, route.NewBucketPrefix) {
-			rec[key] = []string{has[key]}
-		}
-	}
-	if has[scheduleKey] != "" || strings.HasPrefix(v.Name, route.NewBucketPrefix) {
-		return rec, nil
-	}
-	list, err := client.Invoke(ctx, h.self, apiv1.ListSnapshots, api.VolumeReq{Volume: v.Name})
-	for _, s := range list.Snapshots {
-		if _, scheduled := policy.ParseSlotName(s.Name); scheduled && s.Auto {
-			delete(rec, scheduleKey) // its schedule was turned off, and a new one would expire the remaining snapshots
-		}
-	}
-	return rec, err
-}
-
 func (h *inheritance) setSchedule(ctx context.Context, volume string, s api.Schedule) (err error) {
 	req := api.ScheduleSet{
 		Volume: volume, Hourly: &s.Hourly, Daily: &s.Daily, Weekly: &s.Weekly, Monthly: &s.Monthly,
@@ -295,7 +303,7 @@ func (h *inheritance) setSchedule(ctx context.Context, volume string, s api.Sche
 }
 
 // change calls do, a user's change of a volume, with the volume's record locked, and then stores the record as do
-// has modified it. rec is nil unless the volume belongs to a bucket.
+// has modified it. rec is nil for the default volume, and for one that no pass has reached yet.
 func (h *inheritance) change(ctx context.Context, volume string, do func(rec inheritRecord) error) error {
 	id, err := h.admin.volumes.Number(volume)
 	if err != nil {
@@ -312,7 +320,7 @@ func (h *inheritance) change(ctx context.Context, volume string, do func(rec inh
 	return h.admin.meta.PutSettingJSON(context.WithoutCancel(ctx), h.setting(uint32(id)), rec)
 }
 
-// ownSchedule runs set and stops the bucket from inheriting its schedule, even if the two schedules are equal.
+// ownSchedule runs set and stops the volume from inheriting its schedule, even if the two schedules are equal.
 func (h *inheritance) ownSchedule(ctx context.Context, volume string, set func() error) error {
 	return h.change(ctx, volume, func(rec inheritRecord) error {
 		delete(rec, scheduleKey)
@@ -323,7 +331,7 @@ func (h *inheritance) ownSchedule(ctx context.Context, volume string, set func()
 // changeSchedule is 'strake snapshot schedule set' for a volume of this group.
 func (h *inheritance) changeSchedule(ctx context.Context, req api.ScheduleSet) (s api.Schedule, err error) {
 	err = h.ownSchedule(ctx, req.Volume, func() error {
-		s, err = h.snapshots.setSchedule(ctx, req, h.alsoBuckets(ctx, req.Volume))
+		s, err = h.snapshots.setSchedule(ctx, req, h.alsoFollowers(ctx, req.Volume))
 		return err
 	})
 	if err == nil {
@@ -332,7 +340,7 @@ func (h *inheritance) changeSchedule(ctx context.Context, req api.ScheduleSet) (
 	return s, err
 }
 
-// ownPolicy updates rec for a change of a bucket's policy: keys that are set stop being inherited, and keys that
+// ownPolicy updates rec for a change of a volume's policy: keys that are set stop being inherited, and keys that
 // are reset are inherited again. It returns the change with the default volume's values filled in for the reset
 // keys.
 func (h *inheritance) ownPolicy(ctx context.Context, rec inheritRecord, text string) (string, error) {
@@ -340,7 +348,8 @@ func (h *inheritance) ownPolicy(ctx context.Context, rec inheritRecord, text str
 	if err != nil || rec == nil || strings.TrimSpace(text) == "" {
 		return text, err
 	}
-	want, _, err := h.defaults(ctx)
+	store, err := h.defaults(ctx)
+	want, _ := store.forVolume(rec)
 	set := rulesOf(change.Apply(policy.Policy{}).String(), api.Schedule{})
 	left := rulesOf(change.Apply(policy.Default()).String(), api.Schedule{}) // lacks the keys that the change resets
 	var pairs []string
@@ -348,6 +357,8 @@ func (h *inheritance) ownPolicy(ctx context.Context, rec inheritRecord, text str
 		if set[key] != "" {
 			delete(rec, key)
 			pairs = append(pairs, key+"="+set[key])
+		} else if left[key] == "" && rec[plainKey] != nil && key != copiesKey {
+			pairs = append(pairs, key+"="+policy.Inherit)
 		} else if left[key] == "" {
 			rec[key] = []string{want[key]}
 			pairs = append(pairs, key+"="+cmp.Or(want[key], policy.Inherit))
@@ -356,10 +367,10 @@ func (h *inheritance) ownPolicy(ctx context.Context, rec inheritRecord, text str
 	return strings.Join(pairs, " "), err
 }
 
-const behindText = "these S3 buckets do not have the default volume's storage policy and snapshot schedule yet: "
+const behindText = "these volumes do not have the default volume's storage policy and snapshot schedule yet: "
 
-// propagate updates the buckets after a command has changed the default volume, and does nothing for other
-// volumes. It returns a warning about the buckets that it could not update, which Buckets.Run retries.
+// propagate updates the other volumes after a command has changed the default one, and does nothing after a change of
+// another. It returns a warning about the volumes that it could not update, which Buckets.Run retries.
 func (h *inheritance) propagate(ctx context.Context, volume string) (note string) {
 	if !h.isDefault(volume) {
 		return ""
@@ -377,11 +388,11 @@ func (h *inheritance) isDefault(volume string) bool {
 	return h.admin.config.Group == 0 && (volume == "" || volume == h.admin.config.Volume.Name)
 }
 
-// alsoBuckets returns a phrase that extends a warning about the default volume to the buckets that inherit from
+// alsoFollowers returns a phrase that extends a warning about the default volume to the volumes that inherit from
 // it, or "" if there are none.
-func (h *inheritance) alsoBuckets(ctx context.Context, volume string) string {
-	if h.isDefault(volume) && h.hasRecords(ctx) {
-		return " and in the S3 buckets that follow the default volume"
+func (h *inheritance) alsoFollowers(ctx context.Context, volume string) string {
+	if h.isDefault(volume) && len(h.admin.volumes.Entries()) > 1 && h.hasRecords(ctx) {
+		return " and in the volumes that inherit this from the default volume"
 	}
 	return ""
 }
@@ -389,6 +400,9 @@ func (h *inheritance) alsoBuckets(ctx context.Context, volume string) string {
 // leftOut names the volumes, visible to the caller, that a change of key on the default volume does not cover.
 // served reports whether a volume is covered, by inheritance or by its own settings.
 func (h *inheritance) leftOut(ctx context.Context, key string, served func(v *api.Volume, inherits bool) bool) (string, error) {
+	if h.failure.Load() == nil { // otherwise a pass would only wait for a group again
+		h.propagate(ctx, "") // gives every volume its record
+	}
 	list, err := h.admin.List(ctx, api.VolumesReq{})
 	var names []string
 	for i := range list.Volumes {
@@ -430,7 +444,7 @@ func (h *inheritance) withoutSchedule(ctx context.Context) (string, error) {
 		return "", cmp.Or(err, serr)
 	}
 	return "These volumes are left out, and have no scheduled snapshots: " + names +
-		". 'strake snapshot schedule set --daily 14 --volume NAME' includes one.", err
+		". 'strake snapshot schedule set --inherit --volume NAME' includes one.", err
 }
 
 // someNames lists the first names, and counts the others.

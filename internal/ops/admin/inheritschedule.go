@@ -18,20 +18,21 @@ func (h *inheritance) inheritableSchedule(ctx context.Context, req api.Named) (s
 		return s, err
 	}
 	if rec == nil {
-		return s, fsapi.Errorf(fsapi.Invalid, "only a volume that Strake made for an S3 bucket can follow the default volume: "+
+		return s, fsapi.Errorf(fsapi.Invalid, "only another volume can follow the default volume: "+
 			"name one with --volume, or give numbers, as in --daily 7")
 	}
-	_, s, err = h.defaults(ctx)
-	return s, err
+	store, err := h.defaults(ctx)
+	return store.schedule, err
 }
 
 // inheritSchedule undoes ownSchedule. It changes no schedule, because that can delete snapshots, and so needs the
-// checks of changeSchedule: a bucket with another schedule than the default volume's keeps it.
+// checks of changeSchedule: a volume with another schedule than the default volume's keeps it.
 func (h *inheritance) inheritSchedule(ctx context.Context, req api.Named) (out api.Empty, _ error) {
 	return out, h.change(ctx, req.Name, func(rec inheritRecord) error {
 		s, err := h.inheritableSchedule(ctx, req)
 		if err == nil && rec != nil {
 			rec[scheduleKey] = []string{rulesOf("", s)[scheduleKey]}
+			delete(rec, unprotectedKey)
 		}
 		return err
 	})

@@ -151,7 +151,7 @@ func (h *pathAdmin) confirmAt(ctx context.Context, p resolvedPath, change policy
 	}
 	where := "in " + p.path
 	if p.attr.Ino == fsapi.RootIno {
-		where += h.buckets.alsoBuckets(ctx, p.name)
+		where += h.inherited.alsoFollowers(ctx, p.name)
 	}
 	return confirmPolicy(ctx, h.drives, where, own.Or(above), next.Or(above), h.grace)
 }
@@ -166,7 +166,7 @@ func (h *Volumes) confirmVolume(ctx context.Context, rec *meta.Volume, next poli
 	if err != nil {
 		return err
 	}
-	return confirmPolicy(ctx, h.drives, "in the volume"+h.buckets.alsoBuckets(ctx, rec.Name), root.Or(rec.Policy), root.Or(next), h.config.GC.Grace)
+	return confirmPolicy(ctx, h.drives, "in the volume"+h.inherited.alsoFollowers(ctx, rec.Name), root.Or(rec.Policy), root.Or(next), h.config.GC.Grace)
 }
 
 // LossesWithout describes the storage policies that could no longer be met if the given drives took no more data.
@@ -223,7 +223,7 @@ func (h *Drives) confirmReplacement(ctx context.Context, id fsapi.DriveID, req *
 }
 
 // setSchedule sets a snapshot schedule, after confirmation if it protects less than the current one. also is the
-// result of inheritance.alsoBuckets.
+// result of inheritance.alsoFollowers.
 func (h *snapshotAdmin) setSchedule(ctx context.Context, req api.ScheduleSet, also string) (api.Schedule, error) {
 	v, err := h.volumes.Get(req.Volume)
 	if err != nil {

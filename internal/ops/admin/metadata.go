@@ -23,16 +23,16 @@ import (
 
 // Metadata flushes the metadata and the journal, and collects garbage.
 type Metadata struct {
-	buckets  *inheritance
-	engine   kv.Engine
-	meta     *meta.Store
-	drives   *drives.Table
-	upkeep   *upkeep.Upkeep
-	budget   *local.Budget
-	volumes  *volumes.Table
-	backups  *backup.Manager
-	routes   *route.Table
-	failover bool
+	inherited *inheritance
+	engine    kv.Engine
+	meta      *meta.Store
+	drives    *drives.Table
+	upkeep    *upkeep.Upkeep
+	budget    *local.Budget
+	volumes   *volumes.Table
+	backups   *backup.Manager
+	routes    *route.Table
+	failover  bool
 }
 
 // flushWithMounts is flush after the barrier of this process's mounts (D33). When all else is saved, it returns
@@ -90,8 +90,8 @@ const pointTimeout = 10 * time.Second
 
 // flushGroup is flush for this metadata group.
 func (h *Metadata) flushGroup(ctx context.Context) error {
-	h.buckets.propagate(ctx, "") // wal reports a failure
-	h.drives.ProbeSoon()         // a bucket may have returned during its backoff
+	h.inherited.propagate(ctx, "") // wal reports a failure
+	h.drives.ProbeSoon()           // a bucket may have returned during its backoff
 	for _, v := range h.volumes.All() {
 		if err := v.Local.Syncfs(ctx); err != nil {
 			return err
@@ -119,7 +119,7 @@ func (h *Metadata) flushGroup(ctx context.Context) error {
 func (h *Metadata) wal(ctx context.Context, _ api.Empty) (api.Wal, error) {
 	journal, err := h.meta.JournalBytes(ctx)
 	backlog := h.routes.AddBacklog(ctx, Backlog(ctx, h.upkeep))
-	if failed := h.buckets.failure.Load(); failed != nil {
+	if failed := h.inherited.failure.Load(); failed != nil {
 		backlog = route.SumBacklogs(backlog, api.Backlog{Paths: 1, PathError: behindText + (*failed).Error()})
 	}
 	h.upkeep.Uploads.BacklogPolled(backlog.Segments+backlog.Paths == 0)

@@ -79,9 +79,9 @@ func (h *pathAdmin) planMirror(ctx context.Context, req api.MirrorReq) (out api.
 	if len(below) > 0 {
 		out.Note = problem.Lines(out.Note, "Folders with copies of their own keep theirs, such as "+below[0].Path+".")
 	}
-	if err == nil && h.buckets.isDefault(req.Volume) {
+	if err == nil && h.inherited.isDefault(req.Volume) {
 		var others string
-		others, err = h.buckets.withoutCopies(ctx, out.Copies)
+		others, err = h.inherited.withoutCopies(ctx, out.Copies)
 		out.Note = problem.Lines(out.Note, others)
 	}
 	return out, err
@@ -95,7 +95,7 @@ func (h *pathAdmin) mirror(ctx context.Context, req api.MirrorReq) (api.Mirror, 
 		set, err = h.setPolicy(ctx, api.PolicySet{Volume: req.Volume, Path: "/", Policy: "copies=" + out.Copies})
 		out.Note = problem.Lines(out.Note, set.Warning)
 	} else if err == nil {
-		out.Note = problem.Lines(out.Note, h.buckets.propagate(ctx, req.Volume))
+		out.Note = problem.Lines(out.Note, h.inherited.propagate(ctx, req.Volume))
 	}
 	return out, err
 }

@@ -21,15 +21,15 @@ import (
 
 // pathAdmin handles the requests about a path: storage policy, quota, usage, layout and tiers.
 type pathAdmin struct {
-	meta    *meta.Store
-	drives  *drives.Table
-	blob    *blob.Store
-	upkeep  *upkeep.Upkeep
-	volumes *volumes.Table
-	jobs    *Jobs
-	buckets *inheritance
-	grace   time.Duration // gc.grace
-	walks   chan struct{} // see maxWalks
+	meta      *meta.Store
+	drives    *drives.Table
+	blob      *blob.Store
+	upkeep    *upkeep.Upkeep
+	volumes   *volumes.Table
+	jobs      *Jobs
+	inherited *inheritance
+	grace     time.Duration // gc.grace
+	walks     chan struct{} // see maxWalks
 	// ownVolume returns a volume with a member's view of it.
 	ownVolume func(ctx context.Context, name string) (*volumes.Volume, *access.View, error)
 }
@@ -100,7 +100,7 @@ func (h *pathAdmin) setPolicy(ctx context.Context, req api.PolicySet) (api.Polic
 	}
 	var behind string
 	if p.attr.Ino == fsapi.RootIno {
-		behind = h.buckets.propagate(ctx, p.name)
+		behind = h.inherited.propagate(ctx, p.name)
 	}
 	out, err := h.showPolicy(ctx, at)
 	out.Warning = behind

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/strakefs/strake/internal/backend/blob/chunker"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
@@ -31,21 +30,20 @@ import (
 
 // Volumes creates, changes, lists and deletes volumes, in whichever metadata group they are.
 type Volumes struct {
-	config   *config.Config
-	keys     *keyring.Keyring
-	meta     *meta.Store
-	drives   *drives.Table
-	upkeep   *upkeep.Upkeep
-	volumes  *volumes.Table
-	routes   *route.Table
-	moves    *move.Mover
-	devices  *Devices
-	buckets  *inheritance
-	nodes    *leader.Nodes
-	failover bool
+	config    *config.Config
+	keys      *keyring.Keyring
+	meta      *meta.Store
+	drives    *drives.Table
+	upkeep    *upkeep.Upkeep
+	volumes   *volumes.Table
+	routes    *route.Table
+	moves     *move.Mover
+	devices   *Devices
+	inherited *inheritance
+	nodes     *leader.Nodes
+	failover  bool
 
-	names    keymutex.Mutex // held while a volume is created or deleted, when its name is taken but it is not usable
-	policyMu sync.RWMutex   // read-locked to create or change a volume; locked exclusively by raiseCopies
+	names keymutex.Mutex // held while a volume is created or deleted, when its name is taken but it is not usable
 }
 
 // List describes the volumes of all groups that the caller in ctx may see.
@@ -136,23 +134,27 @@ func (h *Volumes) createVolume(ctx context.Context, req api.VolumeCreate) (api.V
 		return api.Volume{}, err
 	}
 	defer h.names.Lock(req.Name)()
-	h.policyMu.RLock()
-	defer h.policyMu.RUnlock()
-	asked := req.Policy
-	if req.Policy, err = h.withDefaultCopies(ctx, asked); err != nil {
+	change, err := policy.ParseChange(req.Policy)
+	if err != nil {
 		return api.Volume{}, fsapi.InField("policy", err)
 	}
 	group, err := h.routes.Choose(ctx, req.Group)
 	if err != nil {
 		return api.Volume{}, err
 	}
-	if group != 0 {
-		err = h.routes.Create(ctx, group, withConfigured(req, &h.config.Volume))
-	} else {
-		err = h.volumes.Create(ctx, req.Name, req.Cipher, req.Hash, req.Policy, meta.Quota{Bytes: req.QuotaBytes, Inodes: req.QuotaInodes})
-		if err == nil && form != vfs.NormalizeNone {
-			err = h.setNormalization(ctx, req.Name, string(form))
+	create := func(policyText string) error {
+		if req.Policy = policyText; group != 0 {
+			return h.routes.Create(ctx, group, withConfigured(req, &h.config.Volume))
 		}
+		return h.volumes.Create(ctx, req.Name, req.Cipher, req.Hash, req.Policy, meta.Quota{Bytes: req.QuotaBytes, Inodes: req.QuotaInodes})
+	}
+	own := change.Apply(policy.Policy{})
+	whole := own.Or(h.volumes.DefaultCopies(ctx))
+	if err = create(whole.String()); group != 0 && len(own.Copies) == 0 && errors.Is(err, fsapi.Invalid) {
+		err = create(own.String()) // the group may lack a drive for the store's copies, which status then reports
+	}
+	if err == nil && group == 0 && form != vfs.NormalizeNone {
+		err = h.setNormalization(ctx, req.Name, string(form))
 	}
 	if err != nil {
 		return api.Volume{}, err
@@ -161,7 +163,8 @@ func (h *Volumes) createVolume(ctx context.Context, req api.VolumeCreate) (api.V
 	if err != nil {
 		return v, err
 	}
-	return v, h.noteExplicit(ctx, v.ID, asked)
+	v.Warning, err = h.inherited.begin(ctx, &v, own, whole)
+	return v, err
 }
 
 // withConfigured fills in the cipher and hash that this server is configured for, since another group's leader has its
@@ -193,22 +196,21 @@ func (h *Volumes) setNormalization(ctx context.Context, volume, text string) err
 
 // Set changes a volume's name, storage policy, quota or normalization. New copies start a relayout.
 func (h *Volumes) Set(ctx context.Context, req api.VolumeSet) (v api.Volume, err error) {
-	h.policyMu.RLock()
-	defer h.policyMu.RUnlock()
-	err = h.buckets.change(ctx, req.Name, func(rec inheritRecord) (err error) {
+	err = h.inherited.change(ctx, req.Name, func(rec inheritRecord) (err error) {
 		if req.Policy != nil {
-			text, err := h.buckets.ownPolicy(ctx, rec, *req.Policy)
+			text, err := h.inherited.ownPolicy(ctx, rec, *req.Policy)
 			if err != nil {
 				return err
 			}
 			req.Policy = &text
 		}
-		v, err = h.changeVolume(ctx, req)
-		return err
+		if v, err = h.changeVolume(ctx, req); err != nil || req.Policy == nil || rec != nil {
+			return err
+		}
+		return h.noteExplicit(ctx, v.ID, *req.Policy)
 	})
 	if err == nil && req.Policy != nil {
-		err = h.noteExplicit(ctx, v.ID, *req.Policy)
-		v.Warning = problem.Lines(v.Warning, h.buckets.propagate(ctx, v.Name))
+		v.Warning = problem.Lines(v.Warning, h.inherited.propagate(ctx, v.Name))
 	}
 	v.ShadowedInS3 = err == nil && h.volumes.Hidden(ctx, v.Name)
 	return v, err

@@ -3,7 +3,6 @@ package setup
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -58,7 +57,7 @@ func (g *Guide) offer(ctx context.Context, keepSystemDisk bool) (o offer, err er
 	}
 	o.Proposals.Proposals, o.Note = p.proposals(current), p.note()
 	if len(others) > 0 {
-		o.Note += fmt.Sprintf(" The choice is for volume %s. Other volumes, and folders with copies of their own, keep theirs.", g.o.Node.Config.Volume.Name)
+		o.Note += " Volumes and folders with copies of their own keep theirs."
 	}
 	return o, nil
 }
@@ -161,7 +160,7 @@ func (g *Guide) setCopies(ctx context.Context, req api.ProposalChoice) (out api.
 	if err != nil {
 		return out, err
 	}
-	out.Proposal.Current, out.Note = true, problem.Lines(set.Note, others)
+	out.Proposal.Current, out.Note = true, problem.Lines(set.Note, set.Warning, others)
 	// The drive is not removed. It goes on getting the metadata, so that 'strake fsck --rebuild' finds
 	// a current copy in the data directory, and in that copy the other drives.
 	if o.evacuate != "" {

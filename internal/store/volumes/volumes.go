@@ -296,19 +296,21 @@ func (vs *Table) Create(ctx context.Context, name, cipher, hashName, policyText 
 	return vs.Add(rec)
 }
 
-// DefaultCopies returns the copies of the default volume as a policy for new volumes. It is zero if they are
-// unknown, or impossible with the present drives.
+// DefaultCopies returns the copies of the default volume as a policy for new volumes, without those that are
+// impossible with the present drives. It is zero if they are unknown, or no pinned copy is left.
 func (vs *Table) DefaultCopies(ctx context.Context) policy.Policy {
 	v, err := vs.Get("")
 	if err != nil {
 		return policy.Policy{}
 	}
 	_, holds, err := v.Local.EffectivePolicy(ctx, fsapi.RootIno)
-	p := policy.Policy{Copies: holds.Copies}
-	if err != nil || vs.o.Drives.CheckPolicy(p, p.Or(policy.Default())) != nil {
+	copies := slices.DeleteFunc(slices.Clone(holds.Copies), func(c policy.Copy) bool {
+		return vs.o.Drives.CheckPolicy(policy.Policy{Copies: []policy.Copy{c}}, policy.Default()) != nil
+	})
+	if err != nil || !slices.ContainsFunc(copies, func(c policy.Copy) bool { return !c.Evictable }) {
 		return policy.Policy{}
 	}
-	return p
+	return policy.Policy{Copies: copies}
 }
 
 // Add opens the volume of an existing record, and adds it to the table.

@@ -158,9 +158,9 @@ const size = { hint: 'Such as 500GB. Empty: no bound.' }
 async function makeVolume() {
   const { choices, note } = await protectionOf({ path: '/' }),
     usual = choices.find(c => c.current)?.id
-  // A cluster gives a volume its second copy only if nobody has asked for a single one.
+  // A volume that names no copies inherits them, and also their later changes.
   /** @param {Values} v */
-  const policy = v => (v.copies === usual && usual === 'hot:1' ? '' : policyOf(v))
+  const policy = v => (v.copies === usual ? '' : policyOf(v))
   return ask({
     title: 'New volume',
     label: 'Make it',
