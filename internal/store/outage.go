@@ -3,6 +3,7 @@ package store
 import (
 	"cmp"
 
+	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/store/drives"
@@ -24,7 +25,8 @@ func newOutages(n *Store) *local.Outages {
 // syncBlocked returns the outage for which an fsync of data with these copies would have to wait, or nil. An
 // fsync needs one writable copy, the copies in buckets if ackRemote is set, and the metadata engine.
 func syncBlocked(n *Store, copies []policy.Copy, ackRemote bool) error {
-	err := cmp.Or(n.Drives.Set.Outage(copies...), drives.WritesHang(n.Drives, copies...))
+	first := blob.AckCopies(copies)
+	err := cmp.Or(n.Drives.Set.Outage(first...), drives.WritesHang(n.Drives, first...))
 	for i, c := range copies {
 		if ackRemote && n.Drives.CheckRemoteAck(copies[i:i+1]) == nil {
 			err = cmp.Or(err, n.Drives.Set.Outage(c), drives.WritesHang(n.Drives, c))

@@ -164,6 +164,9 @@ func (v *View) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name st
 	if err != nil {
 		return a, nil, err
 	}
+	if err := v.storeLikeFinal(ctx, c, dir, name, a.Ino); err != nil {
+		return a, nil, errors.Join(err, f.Close(), v.Discard(ctx, c, dir, name))
+	}
 	if d.Confined() {
 		v.rememberLink(dir, name, &a)
 	}

@@ -55,3 +55,17 @@ func TestRewriteWithSwappedTempFile(t *testing.T) {
 		t.Errorf("the private file has mode %o: %v", mode, err)
 	}
 }
+
+// The new content is written with the copies of the file that it replaces.
+func TestRewriteHasTheCopiesOfTheFile(t *testing.T) {
+	r, ctx := newRig(t), t.Context()
+	ann := r.user("ann", 0, statement("Allow", "s3:*", "b/*"))
+	r.has(vfs.Op{Kind: vfs.OpMkdir, Path: "/b"}, vfs.Op{Kind: vfs.OpPut, Path: "/b/f"})
+	r.ok(r.volumes["main"].Setxattr(ctx, fsapi.Root, r.stat("/b/f").Ino, vfs.PolicyXattr, []byte("copies=hot:2 ack=async"), 0))
+	a, f, err := ann.v.Create(ctx, fsapi.Root, r.stat("/b").Ino, ann.v.RewriteName("f"), vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o644}, vfs.OpenWrite|vfs.OpenExcl)
+	r.ok(err)
+	r.ok(f.Close())
+	if got, err := r.volumes["main"].Getxattr(ctx, fsapi.Root, a.Ino, vfs.PolicyXattr); string(got) != "copies=hot:2" {
+		t.Errorf("the temporary file has the policy %q: %v", got, err)
+	}
+}

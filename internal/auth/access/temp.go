@@ -95,6 +95,23 @@ func (d *decision) mayRewrite(c *fsapi.Cred, dir fsapi.Ino, name string) bool {
 	return err == nil && a.Type == fsapi.TypeRegular && d.v.fs.Access(d.ctx, c, a.Ino, mayWrite) == nil
 }
 
+// storeLikeFinal gives the new file ino the copies of the file that it will replace, if its name comes from RewriteName.
+func (v *View) storeLikeFinal(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, ino fsapi.Ino) error {
+	t, _ := v.temp(name)
+	if !t.rewrite {
+		return nil
+	}
+	server := &fsapi.Cred{Door: c.Door} // the policy was authorized when it was first set
+	old, err := v.fs.Lookup(ctx, server, dir, t.final)
+	if errors.Is(err, fsapi.NotExist) || err == nil && old.Type != fsapi.TypeRegular {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return vfs.StoreLike(ctx, v.fs, server, ino, old.Ino)
+}
+
 // Inherit copies the owner and extended attributes of old to its replacement ino, which is named temp in dir.
 // It also copies the mode if mode is nil. Retention is not copied, and capabilities and set-ID bits are dropped
 // as by a write in place. It returns fsapi.Stale if old has been deleted or replaced.

@@ -126,7 +126,7 @@ func (d *Dedup) checkSegment(ctx context.Context, c fsapi.Chunk) (dup Duplicate,
 			case spare >= spec.WriteQuorum()-max(1, spec.K):
 				nodes := tolerance.OfCounts(cp.K, partsByNode(on))
 				survives := nodes >= s.nodesToSurvive(cp.Tier) || nodes >= s.promisedTolerance(d.class.Copies, cp.Tier)
-				enough = enough || survives && !lacksParity(spec, spec.K+spare)
+				enough = enough || survives && !LacksParity(spec, spec.K+spare) && slices.Contains(AckCopies(d.class.Copies), spec)
 			case d.class.AckRemote && !spec.Evictable: // its fsync waits for pending copies, not for those on record
 				eligible = false
 			}

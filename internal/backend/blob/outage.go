@@ -77,8 +77,8 @@ func markOutage(b *Batch, err error, tried []*partWriter) error {
 	case failure != fsapi.FailureFull:
 		return err
 	}
-	down := 0 // copies that lack working drives
-	for _, c := range b.class.Copies {
+	down, copies := 0, AckCopies(b.class.Copies) // down counts those that lack working drives
+	for _, c := range copies {
 		returning := map[fsapi.DriveID]bool{} // false: it has failed in another way
 		for _, i := range set.unavailable(c.Tier) {
 			returning[i.ID] = true
@@ -110,7 +110,7 @@ func markOutage(b *Batch, err error, tried []*partWriter) error {
 			down++
 		}
 	}
-	if len(tried) == 0 && down == len(b.class.Copies) { // "no space left" would make the user delete files
+	if len(tried) == 0 && down == len(copies) { // "no space left" would make the user delete files
 		return fsapi.Errorf(fsapi.IO, "%s", err.Error())
 	}
 	return err

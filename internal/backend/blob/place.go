@@ -20,7 +20,7 @@ type copyTarget struct {
 	hasSpare bool
 }
 
-// placeSegment picks drives for the first wanted copy that can be placed; upkeep writes the others later. If none can,
+// placeSegment picks drives for the first of AckCopies that can be placed; upkeep writes the others later. If none can,
 // even with the drives of cordoned nodes, the error gives each copy's reason. near is PlacementRequest.PreferNode.
 func (s *Store) placeSegment(ctx context.Context, want []policy.Copy, size int64, bad []fsapi.DriveID, near string) (copyTarget, error) {
 	w := PlacementRequest{Avoid: bad, PreferNode: near, InboundByNode: s.inbound.snapshot()}
@@ -36,7 +36,7 @@ func (s *Store) placeSegment(ctx context.Context, want []policy.Copy, size int64
 // placeFirstCopy is one attempt of placeSegment.
 func placeFirstCopy(ctx context.Context, s *Store, want []policy.Copy, size int64, w PlacementRequest) (copyTarget, error) {
 	var errs []error
-	for _, c := range want {
+	for _, c := range AckCopies(want) {
 		to, err := placeAroundSlow(ctx, s, want, c, size, w)
 		if err == nil {
 			return to, nil
@@ -61,10 +61,13 @@ func (s *Store) placeCopy(ctx context.Context, want []policy.Copy, c policy.Copy
 		return copyTarget{spec: c, drives: drives}, tolerance.OfCounts(c.K, partsByNode(drives)), err
 	}
 	to, have, err := pick(c)
-	if err == nil && lacksParity(c, len(to.drives)) {
-		// Without space for them, the shards still meet the policy's minimum.
-		if replicas, nodes, err := pick(policy.Copy{Tier: c.Tier, Replicas: 2, Min: 2}); err == nil {
+	if err == nil && LacksParity(c, len(to.drives)) {
+		replicas, nodes, full := pick(ParityStandIn(c))
+		switch {
+		case full == nil:
 			to, have = replicas, nodes
+		case !drive.IsBackground(ctx) && !drive.IsReclaiming(ctx): // upkeep must go on, since it is what frees space
+			return to, full
 		}
 	}
 	if err != nil || have >= s.nodesToSurvive(c.Tier) {

@@ -13,16 +13,30 @@ import (
 // A write in a cluster is acknowledged only when it survives the loss of a minority of the voters (write quorum, D14).
 // Where the first copy of its policy would not, as k shards without parity, the segment is written as interim replicas
 // on that tier. They are surplus to its wanted copies, so the queue removes them once those are complete and verified.
-// A store without voters does the same for shards without parity, where two replicas fit.
+// A store without voters does the same for shards without parity.
 
-// lacksParity reports whether n shards of c survive no drive failure, although two replicas would. It returns false if
+// LacksParity reports whether n shards of c survive no drive failure, although two replicas would. It returns false if
 // the policy sets its own minimum.
-func lacksParity(c policy.Copy, n int) bool { return c.K > 1 && c.M > 0 && c.Min == 0 && n <= c.K }
+func LacksParity(c policy.Copy, n int) bool { return c.K > 1 && c.M > 0 && c.Min == 0 && n <= c.K }
+
+// ParityStandIn returns the replicas that are written instead of the shards c, where those would lack parity.
+func ParityStandIn(c policy.Copy) policy.Copy { return policy.Copy{Tier: c.Tier, Replicas: 2, Min: 2} }
+
+// AckCopies returns those of want that may be the only copy of a segment when its write is acknowledged. A write
+// that cannot make a copy goes on to the next, but never below a minimum that the first copy sets, if it is pinned:
+// with hot:2:min=2,warm:1, one replica on warm does not do. The result must not be modified.
+func AckCopies(want []policy.Copy) []policy.Copy {
+	spare := func(c policy.Copy) int { return c.WriteQuorum() - max(1, c.K) }
+	if len(want) < 2 || want[0].Min == 0 || want[0].Evictable {
+		return want
+	}
+	return slices.DeleteFunc(slices.Clone(want), func(c policy.Copy) bool { return spare(c) < spare(want[0]) })
+}
 
 // parityLossError returns the errors of the drives whose failure left a written segment without parity, or nil. An
 // offloaded flush cannot choose other drives, so the leader judges it.
 func parityLossError(w *segWriter) error {
-	if written := writtenCopy(w.target.spec, w.parts); w.b.plan != nil || !lacksParity(w.target.spec, written.Count()) {
+	if written := writtenCopy(w.target.spec, w.parts); w.b.plan != nil || !LacksParity(w.target.spec, written.Count()) {
 		return nil
 	}
 	return joinPartErrors(w.parts)
@@ -118,7 +132,7 @@ func (pi *partIO) checkShardsCanReplace(seg *fsapi.Segment, spec policy.Copy, sh
 		return nil
 	}
 	before, after := pi.readableDrives(replicas), append(pi.readableDrives(shards), to...)
-	needsEveryDrive := len(before) > 1 && lacksParity(spec, len(after))
+	needsEveryDrive := len(before) > 1 && LacksParity(spec, len(after))
 	needsOneNode := pi.nodesToSurvive(spec.Tier) > 0 && tolerance.OfCounts(replica.K, partsByNode(before)) > 0 && !pi.survivesNodes(spec, after, 1)
 	if !needsEveryDrive && !needsOneNode {
 		return nil

@@ -226,3 +226,25 @@ func TestOverwriteKeepsStoragePolicy(t *testing.T) {
 		}
 	}
 }
+
+// The content of an upload is written with the copies that its key will have, before it gets that name.
+func TestUploadHasTheCopiesOfItsKey(t *testing.T) {
+	for _, c := range []struct{ how, at string }{{"large", "/box/d/f"}, {"multipart", "/box/d/f"}, {"multipart", "/box/d"}} {
+		r, ctx := newUnversionedRig(t), t.Context()
+		r.put("d/f", "old")
+		a, err := vfs.Walk(ctx, r.local, fsapi.Root, c.at, false)
+		must(t, err)
+		must(t, r.local.Setxattr(ctx, fsapi.Root, a.Ino, vfs.PolicyXattr, []byte("copies=hot:2"), 0))
+		var temp string
+		called := r.once(func(op vfs.Op) bool { temp = op.Path; return op.Kind == vfs.OpRename }, func() {
+			a, err := vfs.Walk(ctx, r.local, fsapi.Root, temp, false)
+			_, p, perr := r.local.EffectivePolicy(ctx, a.Ino)
+			if err = cmp.Or(err, perr); err != nil || !strings.Contains(p.String(), "copies=hot:2 ") {
+				t.Errorf("%+v: %s was written with %v: %v", c, temp, p, err)
+			}
+		})
+		if must(t, overwrite(t, r.Client, c.how, "d/f")); !called() || !strings.HasPrefix(r.get("d/f"), "new") {
+			t.Errorf("%+v: the file was not replaced", c)
+		}
+	}
+}

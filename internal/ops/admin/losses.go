@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/drive/device"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
@@ -68,6 +69,26 @@ func (ds tierDrives) possible(copies []policy.Copy) (out []policy.Copy) {
 	return out
 }
 
+// tooWide describes the copies that need more drives than their tier has, and what new files get instead.
+func (ds tierDrives) tooWide(copies []policy.Copy) (losses []string) {
+	for _, c := range copies {
+		n := len(ds.on(c.Tier))
+		if n >= c.Width() || n < c.WriteQuorum() { // drives.Table.CheckPolicy refuses the latter
+			continue
+		}
+		gets := fmt.Sprintf("%d of %d replicas", n, c.Replicas)
+		switch {
+		case blob.LacksParity(c, n):
+			gets = "two replicas instead, in twice their size"
+		case c.K > 0:
+			gets = fmt.Sprintf("%d of %d parity shards", n-c.K, c.M)
+		}
+		losses = append(losses, fmt.Sprintf("copies=%s needs %d drives, and tier %s has %d. Until you add more with 'strake drive add', files get %s.",
+			policy.Copies{c}, c.Width(), c.Tier, n, gets))
+	}
+	return losses
+}
+
 // inBucket reports whether one of the copies can be in a bucket.
 func (ds tierDrives) inBucket(copies []policy.Copy) bool {
 	return slices.ContainsFunc(ds, func(e drives.Entry) bool {
@@ -121,6 +142,9 @@ func confirmPolicy(ctx context.Context, table *drives.Table, where string, from,
 		}
 		losses = append(losses, fmt.Sprintf("With copies=%s instead of %s, the files %s lose %s%s. %s",
 			policy.Copies(to.Copies), policy.Copies(from.Copies), where, strings.Join(gone, " and "), consequence(ds, was, ds, now), then))
+	}
+	if !slices.Equal(from.Copies, to.Copies) {
+		losses = append(losses, ds.tooWide(to.Copies)...)
 	}
 	for _, text := range policy.Weakened(from, to) {
 		losses = append(losses, fmt.Sprintf("For the files %s, %s.", where, text))

@@ -149,6 +149,9 @@ func (h *Volumes) createVolume(ctx context.Context, req api.VolumeCreate) (api.V
 		return h.volumes.Create(ctx, req.Name, req.Cipher, req.Hash, req.Policy, meta.Quota{Bytes: req.QuotaBytes, Inodes: req.QuotaInodes})
 	}
 	own := change.Apply(policy.Policy{})
+	if err := rest.Confirm(ctx, stayingDrives(h.drives).tooWide(own.Copies)...); err != nil {
+		return api.Volume{}, err
+	}
 	whole := own.Or(h.volumes.DefaultCopies(ctx))
 	if err = create(whole.String()); group != 0 && len(own.Copies) == 0 && errors.Is(err, fsapi.Invalid) {
 		err = create(own.String()) // the group may lack a drive for the store's copies, which status then reports

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/dir"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -217,13 +218,16 @@ func availableOn(ctx context.Context, t *Table, copies []policy.Copy, pending [3
 	r := local.FreeSpace{AllCopies: UnknownCapacity}
 	unclaimed := int64(0) // MinCopies once the pending copies are written
 	for _, c := range copies {
-		on := freeOn(c.Tier)
+		on, limit := freeOn(c.Tier), int64(UnknownCapacity)
+		if !slices.Contains(blob.AckCopies(copies), c) {
+			limit = 0 // no write overflows to this copy
+		}
 		if len(on) == 0 && t.onTier(c.Tier) >= c.WriteQuorum() {
-			r.MinCopies, unclaimed = UnknownCapacity, UnknownCapacity // a write fails at the drives, once they respond
+			r.MinCopies, unclaimed = max(r.MinCopies, limit), max(unclaimed, limit) // a write fails at the drives, once they respond
 			continue
 		}
 		if len(on) < c.WriteQuorum() && len(on)+unreported(t, c.Tier) >= c.WriteQuorum() {
-			r.AllCopies, r.MinCopies, unclaimed = 0, UnknownCapacity, UnknownCapacity
+			r.AllCopies, r.MinCopies, unclaimed = 0, max(r.MinCopies, limit), max(unclaimed, limit)
 			continue
 		}
 		if c.Width() > 1 && len(on) > c.Width() {
@@ -235,7 +239,7 @@ func availableOn(ctx context.Context, t *Table, copies []policy.Copy, pending [3
 		if t.o.Voter != nil {
 			apart = writableAcrossNodes(c, t.o.NodesNeeded(copies, c.Tier), on)
 		}
-		room := min(admissibleBytes(c, on, t.o.Voter != nil), apart)
+		room := min(admissibleBytes(c, on, t.o.Voter != nil), apart, limit)
 		r.MinCopies = max(r.MinCopies, room)
 		if rank := fsapi.TierRank(c.Tier); rank >= 0 && len(copies) > 1 {
 			room -= pending[rank]
@@ -340,6 +344,10 @@ func (t *Table) DisksFor(copies []policy.Copy) (total int64, disks []space.Drive
 // are drives. No two parts of a segment share a drive, so a drive much larger than the others
 // cannot be filled: with two replicas on two drives, the smaller one decides.
 func writable(c policy.Copy, width int, drives []Free) int64 {
+	if len(drives) == c.K && blob.LacksParity(c, c.K) {
+		c = blob.ParityStandIn(c)
+		width = c.Width()
+	}
 	width = min(width, len(drives))
 	if width < c.WriteQuorum() {
 		return 0

@@ -66,6 +66,7 @@ func TestWritable(t *testing.T) {
 		{"two directories on one disk", replicas(2), shared(100, 2), 50},
 		{"beside a disk of its own", replicas(2), append(shared(100, 2), own(30)...), 65},
 		{"parity counts", policy.Copy{Tier: "hot", K: 4, M: 2}, own(60, 60, 60, 60, 60, 60), 240},
+		{"two replicas stand in for parity", policy.Copy{Tier: "hot", K: 4, M: 2}, own(60, 60, 60, 60), 120},
 		{"as many as there are", replicas(3), own(100, 60), 60},
 		{"too few for a write", replicas(3), own(100), 0},
 		{"quotas on one disk", replicas(1), []Free{{device: "disk", free: 10}, {device: "disk", free: 20}}, 30},

@@ -85,3 +85,26 @@ func TestDuplicateOfShardsWithoutParity(t *testing.T) {
 	r.store.DropCaches()
 	r.check()
 }
+
+// A write fails rather than be acknowledged with shards without parity, or below an explicit minimum on the next tier.
+func TestWriteBelowItsMinimum(t *testing.T) {
+	for copies, refused := range map[string]bool{
+		"hot:2+1": true, "hot:2:min=2,warm:1": true,
+		"hot:2+1:min=2": false, "hot:2,warm:1": false, "hot:2:min=2:evictable,warm:1": false,
+	} {
+		r := copiesRig(t, copies, map[string]int{"hot": 2, "warm": 1})
+		if c := r.vol.Policy.Copies[0]; c.K > 0 {
+			r.drives[1].SetAvail(200 << 10) // a shard of the largest segment fits, but no replica
+		} else {
+			r.unplug(r.drives[1])
+		}
+		b := r.store.NewBatch(t.Context(), r.vol.ID, r.class())
+		_, err := b.Add(t.Context(), 2, 0, random(1, 100_000), false)
+		if err == nil {
+			_, err = b.Finish(t.Context(), blob.Segment)
+		}
+		if (err != nil) != refused {
+			t.Errorf("%s: the write returns %v", copies, err)
+		}
+	}
+}

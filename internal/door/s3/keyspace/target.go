@@ -137,7 +137,7 @@ func (b *Bucket) CreateTemp(ctx context.Context, t *Target, mode uint32) (*TempF
 			f, err = b.createTempIn(ctx, t, dir.Ino, name, mode)
 		}
 		if err == nil {
-			return &TempFile{f, name, dir.Ino, t.Dirs}, nil
+			return b.storeLikeCurrent(ctx, t, &TempFile{f, name, dir.Ino, t.Dirs})
 		}
 		if !IsMissing(err) && !LostRace(err) || try == MaxTries {
 			return nil, err
@@ -146,6 +146,17 @@ func (b *Bucket) CreateTemp(ctx context.Context, t *Target, mode uint32) (*TempF
 			return nil, err
 		}
 	}
+}
+
+// storeLikeCurrent gives f the copies of the file that it will replace. It discards f if that fails.
+func (b *Bucket) storeLikeCurrent(ctx context.Context, t *Target, f *TempFile) (*TempFile, error) {
+	if t.Current == nil || t.CurrentIsFolder() {
+		return f, nil
+	}
+	if err := vfs.StoreLike(ctx, b.FS, b.ServerCred, f.Ino(), t.Current.Attr.Ino); err != nil {
+		return nil, errors.Join(err, f.Close(), b.DiscardTemp(context.WithoutCancel(ctx), f))
+	}
+	return f, nil
 }
 
 // createTempIn creates the file of CreateTemp. The replacement of a private file is private until Put gives it that

@@ -42,21 +42,29 @@ func (b *Bucket) uploadsPath(parent []string) string {
 }
 
 // CreateUpload begins an upload and returns its id. The directory has the object's future owner, for owner quotas, but
-// only the server can reach it.
+// only the server can reach it. Its parts get the copies that the object will have.
 func (b *Bucket) CreateUpload(ctx context.Context, p *Location, state []byte) (id string, err error) {
 	at, parent := *b.Root, []string(nil)
+	var path []fsapi.Ino // the existing directories of the key, and its file
 	for i, name := range p.Dirs {
 		next, err := b.FS.Lookup(ctx, b.ServerCred, at.Ino, name)
 		if errors.Is(err, fsapi.NotExist) || err == nil && next.Type != fsapi.TypeDirectory {
 			break
 		}
 		if err == nil {
-			at = next
+			at, path = next, append(path, next.Ino)
 			_, err = b.FS.Getxattr(ctx, b.ServerCred, at.Ino, vfs.QuotaXattr)
 		}
 		if err == nil {
 			parent = p.Dirs[:i+1]
 		} else if !errors.Is(err, fsapi.NoAttr) && !isStale(err) {
+			return "", err
+		}
+	}
+	if len(path) == len(p.Dirs) {
+		if old, err := b.FS.Lookup(ctx, b.ServerCred, at.Ino, p.Base); err == nil {
+			path = append(path, old.Ino)
+		} else if !errors.Is(err, fsapi.NotExist) && !isStale(err) {
 			return "", err
 		}
 	}
@@ -78,8 +86,11 @@ func (b *Bucket) CreateUpload(ctx context.Context, p *Location, state []byte) (i
 			vfs.Op{Kind: vfs.OpXattr, Path: pointer, To: uploadInXattr, Data: []byte(strings.Join(parent, "/"))})
 	}
 	return id, b.trackUploadChange(ctx, id, true, func() error {
-		_, err := b.FS.Batch(ctx, b.ServerCred, ops)
-		return err
+		made, err := b.FS.Batch(ctx, b.ServerCred, ops)
+		if err != nil {
+			return err
+		}
+		return vfs.StoreLike(ctx, b.FS, b.ServerCred, made[0].Ino, path[len(parent):]...)
 	})
 }
 
