@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -45,7 +46,7 @@ type setupCmd struct {
 	SMTPPasswordFile string `name:"smtp-password-file" help:"File that holds that user's password, where it cannot be asked for. The server stores it encrypted." type:"path" placeholder:"FILE"`
 	SMTPFrom         string `name:"smtp-from" help:"Address of the sender (default: the user, or the first recipient)." placeholder:"ADDRESS"`
 
-	Decline []string `help:"Stop 'strake status' from reminding you of snapshots or alerts. Repeatable." enum:"snapshots,alerts" placeholder:"NAME"`
+	Decline []string `help:"Stop 'strake status' from reminding you of snapshots, alerts, a second copy (copies) or a recovery kit (kit). Repeatable." enum:"snapshots,alerts,copies,kit" placeholder:"NAME"`
 	Kit     string   `help:"Save a recovery kit in this file, which finishes the set-up." type:"path" placeholder:"FILE"`
 	Browser bool     `help:"Open the server to the local network, and print a link to go on in a browser."`
 	Show    bool     `help:"Ask nothing, and list the disks, the drives and the proposals of copies."`
@@ -266,7 +267,7 @@ func (s *setupSteps) alerts(req api.SetupAlerts) error {
 func (s *setupSteps) decline(kind string) error {
 	err := s.mark(api.SetupMark{Decline: kind})
 	if err == nil {
-		s.printLine("'strake status' no longer reminds you of %s.", kind)
+		s.printLine("'strake status' no longer reminds you of %s.", cmp.Or(map[string]string{api.RemindCopies: "a second copy", api.RemindKit: "a recovery kit"}[kind], kind))
 	}
 	return err
 }

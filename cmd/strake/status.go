@@ -19,8 +19,10 @@ import (
 
 type statusCmd struct {
 	inGroup
-	Verbose bool `short:"v" help:"Print all details on a terminal, too. Output to a pipe always has them."`
-	Check   bool `help:"For monitoring: print only what needs attention, and which failures would lose data. Exit with 0 if the data has the copies that its policies ask for, 1 if something needs attention (a drive is unreachable, copies are missing or share a disk, a cluster of three would not survive a node), 2 if data cannot be read or the server does not answer. On any node of a cluster, it reports on the whole store. Without this flag the exit code is 0 whenever the server answers; for a member on a connected computer it is 3 if the directory is not mounted or something is not saved."`
+	Verbose    bool `short:"v" help:"Print all details on a terminal, too. Output to a pipe always has them."`
+	Check      bool `help:"For monitoring: print only what needs attention, and which failures would lose data. Exit with 0 if the data has the copies that its policies ask for, 1 if something needs attention (a drive is unreachable, copies are missing or share a disk, a cluster of three would not survive a node), 2 if data cannot be read or the server does not answer. On any node of a cluster, it reports on the whole store. Without this flag the exit code is 0 whenever the server answers; for a member on a connected computer it is 3 if the directory is not mounted or something is not saved."`
+	Strict     bool `help:"Like --check, but also exit with 1 while files have one copy or no recovery kit is saved, unless you have declined that with 'strake setup --decline'."`
+	AcceptLoss bool `help:"On a connected computer: stop reporting that the server has gone back to an earlier time."`
 }
 
 // Exit codes of 'status --check', by the convention of monitoring plugins.
@@ -30,6 +32,7 @@ const (
 )
 
 func (c *statusCmd) Run(g *globals) error {
+	c.Check = c.Check || c.Strict
 	saved, _ := g.connected() // g.client reports an error
 	if saved != nil && !c.Check {
 		return c.onConnected(g, saved)
@@ -50,7 +53,7 @@ func (c *statusCmd) Run(g *globals) error {
 		s.Problems = append(s.Problems, "a mount on this machine has not saved everything: 'strake spool' names the files")
 		if s.Health == api.HealthOK {
 			s.Health = api.HealthAttention
-			_, s.Summary = s.Summarize()
+			s.Summary = s.Summarize()
 		}
 	}
 	err = g.out.value(machineStatus{Status: &s, Mounts: mounts}, func(w io.Writer) {
@@ -63,6 +66,9 @@ func (c *statusCmd) Run(g *globals) error {
 	})
 	if err != nil || !c.Check {
 		return err
+	}
+	if c.Strict && s.Health == api.HealthOK && len(s.Survival.MissingSafeguards()) > 0 {
+		return exitError{exitAttention, nil}
 	}
 	return healthExit(s.Health)
 }
@@ -125,7 +131,13 @@ func printCheck(w io.Writer, s *api.Status) {
 	for _, p := range s.Problems {
 		inert.Fprintf(w, "%s\n", p)
 	}
+	if summary := s.Summarize(); s.Health == api.HealthOK && summary != api.AllWell { // "ok" alone would say more than is so
+		fmt.Fprintln(w, summary)
+	}
 	printRisks(w, s)
+	for _, r := range s.Survival.MissingSafeguards() {
+		inert.Fprintf(w, "reminder: %s\n", r.Text)
+	}
 }
 
 // risks returns the weaknesses that are not among the problems.
@@ -195,8 +207,7 @@ func printReminders(w io.Writer, s *api.Status) {
 }
 
 func printStatus(w io.Writer, s api.Status) {
-	summary, _ := s.Summarize()
-	fmt.Fprintln(w, summary)
+	fmt.Fprintln(w, s.Summarize())
 	for _, p := range s.Problems {
 		inert.Fprintf(w, "problem: %s\n", p)
 	}

@@ -50,7 +50,7 @@ func printField(w io.Writer, label, text string) {
 
 // printBrief prints the short status for a terminal. It lists every problem; the rest does not grow with the store.
 func printBrief(g *globals, w io.Writer, prefix string, s *api.Status) {
-	_, summary := s.Summarize()
+	summary := s.Summarize()
 	if len(prefix+summary) > briefWidth {
 		prefix = strings.TrimSpace(prefix) + "\n"
 	}
@@ -237,7 +237,7 @@ func nextSteps(s *api.Status) (steps []string) {
 	var lacks []string
 	if v := s.Survival; v != nil && s.Health == api.HealthOK { // otherwise the problems come first
 		switch i := slices.IndexFunc(v.Weaknesses, func(k api.Weakness) bool { return !k.Bucket }); {
-		case i < 0:
+		case i < 0, slices.Contains(v.Declined, api.RemindCopies) && slices.ContainsFunc(v.Weaknesses, api.Weakness.IsOneCopy):
 		case len(s.Drives) == 1 && s.Nodes == nil:
 			lacks = append(lacks, "a second copy")
 		case v.Weaknesses[i].Failure == api.LossNode:

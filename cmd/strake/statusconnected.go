@@ -29,11 +29,14 @@ type connectionStatus struct {
 	MountErr  string `json:"mount_error,omitempty"` // why Saved is not known
 	Strays    string `json:"strays,omitempty"`      // directory with files that were saved while nothing was mounted
 
+	// Rewind is set if the server may have lost files that it had saved. Saved describes only the changes since.
+	Rewind  api.Rewind        `json:"rewind,omitzero"`
 	Offline api.OfflineStatus `json:"offline,omitzero"`
 
-	refused       bool // the server refuses this computer
-	busy          bool // the mount is saving or reconnecting
-	othersUnsaved bool // another mount of this user needs attention
+	refused       bool  // the server refuses this computer
+	busy          bool  // the mount is saving or reconnecting
+	othersUnsaved bool  // another mount of this user needs attention
+	rewindErr     error // why Rewind is not known
 }
 
 // saveState says whether the server has all that was written to a mount.
@@ -65,6 +68,9 @@ func (c *statusCmd) onConnected(g *globals, s *connection.Server) error {
 	asking.Wait()
 	if err == nil {
 		st.awaitSaved(g.ctx, func() { st.askMount(g.ctx, s) })
+		if err := st.askRewind(g.ctx, s, c.AcceptLoss); err != nil {
+			return err
+		}
 	}
 	if g.ctx.Err() != nil {
 		return fsapi.Wrap(fsapi.Interrupted, g.ctx.Err(), "ask for the status")
@@ -87,7 +93,10 @@ func (c *statusCmd) onConnected(g *globals, s *connection.Server) error {
 	if err != nil || server != nil {
 		return err
 	}
-	return st.exit(c.Check)
+	if err = st.exit(c.Check); err == nil && c.Strict && !st.Rewind.At.IsZero() {
+		return exitError{exitAttention, nil}
+	}
+	return err
 }
 
 // askServer returns the server's status, or nil if the user may not read it. It fails if the server is unreachable
@@ -113,6 +122,19 @@ func askServer(ctx context.Context, s *connection.Server) (*api.Status, error) {
 		return nil, err
 	}
 	return &status, nil
+}
+
+// askRewind finds out whether the server has gone back in time. With accept it records that the user knows, and returns
+// the error of that.
+func (st *connectionStatus) askRewind(ctx context.Context, s *connection.Server, accept bool) error {
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	r, err := s.Rewind(ctx)
+	if st.rewindErr = err; accept && !r.At.IsZero() {
+		return s.AcceptRewind(r)
+	}
+	st.Rewind = r
+	return nil
 }
 
 // awaitSaved calls askMount again while the mount is busy, for at most savingTimeout.
@@ -143,6 +165,14 @@ func (st *connectionStatus) print(w io.Writer) {
 	} else {
 		inert.Fprintf(w, "not connected as %s: %s\n", st.User, st.Error)
 	}
+	if r := st.Rewind; !r.At.IsZero() {
+		to := "an earlier time"
+		if !r.To.IsZero() {
+			to = when(r.To)
+		}
+		fmt.Fprintf(w, "the server went back to %s, in a recovery at %s: check the files that you changed in between, "+
+			"and then run 'strake status --accept-loss'\n", to, when(r.At))
+	}
 	switch {
 	case st.Dir == "":
 		return
@@ -162,6 +192,10 @@ func (st *connectionStatus) print(w io.Writer) {
 	case unsent:
 	case !st.Saved:
 		fmt.Fprintln(w, "some changes are not saved on the server yet: the mount sends them as soon as it can")
+	case st.Mounted && !st.Rewind.At.IsZero():
+		fmt.Fprintln(w, "the changes since that recovery are saved")
+	case st.Mounted && st.rewindErr != nil:
+		inert.Fprintf(w, "nothing is left to send, but it is not known whether the server has gone back in a recovery: %v\n", st.rewindErr)
 	case st.Mounted:
 		fmt.Fprintln(w, "everything is saved")
 	}

@@ -40,6 +40,7 @@ func (s *stack) openOps(ctx context.Context, _ datadir.Mode) error {
 		Config: &st.Config, DataDir: st.Dir.Path, Engine: st.Engine, Meta: st.Meta, Drives: st.Drives, Tally: st.Tally, Volumes: st.Volumes,
 		Backups: st.Backups, Members: s.nodes.Table, Voters: failover, Nodes: s.nodes, VotersAdvice: s.nodes.Auto.Advice, Kit: s.admin.Kits.Reminder,
 		Points: st.Upkeep.Points, Clock: st.Clock,
+		Declined: func(ctx context.Context) []string { return s.setup.Declined(ctx) },
 	}
 	s.admin.Kits.Policies, s.admin.Drives.Policies = s.survival.Policies, s.survival.Policies
 	s.drills = admin.NewDrills(admin.DrillOptions{

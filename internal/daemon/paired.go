@@ -16,5 +16,12 @@ func (s *server) pairedEndpoints() []rest.Endpoint {
 		REST: s.restURLs, WebDAV: s.webdavURLs, Trust: s.certs.Trust, Sessions: st.Sessions.Load,
 		Cluster: func() (api.Cluster, error) { return s.stack.nodes.Describe() },
 		Publish: func(ctx context.Context) error { return s.leases.Publish(ctx) },
+		Rewind: func(ctx context.Context) (api.Rewind, error) {
+			t, err := st.Meta.Timeline(ctx)
+			if err != nil || t.Rewind == nil {
+				return api.Rewind{}, err
+			}
+			return api.Rewind{At: t.Rewind.At, To: t.Rewind.To}, nil
+		},
 	}).Endpoints()
 }

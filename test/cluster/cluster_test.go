@@ -111,6 +111,7 @@ func TestDiskOfNode(t *testing.T) {
 	two.join(home)
 	home.drives(2)
 	home.run("policy", "set", "/", "copies=hot:2")
+	home.run("setup", "--decline", "kit")
 	n.enterGroup(home, two)
 	file := n.file(5 << 20)
 	home.run("put", file, "/file")

@@ -105,8 +105,8 @@ func recoverFromBucket(t *testing.T, p *page, s recoverySteps) {
 	fresh.run("strake cat /home/anna/essay | sha256sum; strake snapshot list", sum, "monday")
 	fresh.disks("/mnt/disk1", "/mnt/disk2")
 	fresh.run(s.replaceDisks+s.removeMain, "still missing: disk2", "drive main is removed", "all is well")
-	laptop.run(strings.Replace(p.sh("5. Reconnect people and computers"), "NEW-ADDRESS", "10.0.0.2", 1), "as anna", "everything is saved")
-	laptop.run("cmp essay Strake/home/anna/essay; echo back >Strake/family/note; strake status", "everything is saved")
+	laptop.run(strings.Replace(p.sh("5. Reconnect people and computers"), "NEW-ADDRESS", "10.0.0.2", 1), "as anna", "the server went back to 20")
+	laptop.run("cmp essay Strake/home/anna/essay; echo back >Strake/family/note; strake status --accept-loss", "everything is saved")
 	fresh.run("strake cat /family/note", "back")
 }
 
@@ -123,7 +123,8 @@ func recoverFromDisks(t *testing.T, s recoverySteps) {
 
 	m.answer(s.recover, []string{"y"}, "clean")
 	m.run(s.start+checkPhoto+"\n"+s.removeMain, "drive main is removed", "all is well")
-	laptop.run("strake status; echo back >Strake/family/note; strake status", "everything is saved")
+	laptop.run("strake status", "the server went back to 20")
+	laptop.run("strake status --accept-loss; echo back >Strake/family/note; strake status", "everything is saved")
 	m.run("strake cat /family/note", "back")
 }
 
@@ -139,7 +140,7 @@ func recoverInOtherWays(t *testing.T, p *page, s recoverySteps) {
 	rebuild, install, _ := strings.Cut(p.sh("You have the password, but no kit"), "\n")
 	m.run(rebuild+" || test $? = 3", "main")
 	m.run(install + s.start + checkPhoto)
-	m.run(s.replaceMain, "everything is copied", "all is well")
+	m.run(s.replaceMain, "everything is copied", "nothing is damaged, but you need a recovery kit")
 
 	m.run(p.sh("The metadata is damaged or lost") + checkPhoto)
 	m.run(p.sh("The metadata is damaged or lost"), "clean")

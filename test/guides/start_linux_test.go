@@ -51,7 +51,7 @@ func TestSetUp(t *testing.T) {
 		t.Error("no test message has arrived")
 	}
 	server.run(find(t, `run: (strake kit saved \w+)`, server.run(p.sh("Save the recovery kit"))))
-	server.run(p.sh("Check the result"), "nothing is damaged")
+	server.run(p.sh("Check the result"), "all is well as long as the bucket is safe")
 	server.run("strake status --check; strake status --json", "all is well as long as the bucket is safe")
 
 	code := find(t, pairingCode, server.run(p.sh("Connect a laptop")))

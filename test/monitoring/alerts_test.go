@@ -44,6 +44,9 @@ type cause struct {
 func TestAlerts(t *testing.T) {
 	promtool(t, "", "check", "rules", rules)
 	s := start(t)
+	if err := s.strake("setup", "--decline", "kit"); err != nil {
+		t.Fatal(err)
+	}
 	s.put("first", 4<<20)
 	up := `strake_drive_up{drive="%s"}`
 	missing := `strake_redundancy_missing_segments{state="%s"}`

@@ -40,6 +40,10 @@ type Timeline struct {
 type Rewind struct {
 	// Rollback means that the owner has chosen to drop the newer files. They are quarantined, and not put into lost+found.
 	Rollback bool `json:"rollback,omitempty"`
+	// To is the time of the last change that was kept; zero if unknown. RecordRewind sets At, the time of the rewind.
+	// Releases up to 0.24.0 record neither.
+	To time.Time `json:"to,omitzero"`
+	At time.Time `json:"at,omitzero"`
 	// Hold means that the owner may return to another history: it begins an UndoHold.
 	Hold bool `json:"-"`
 }
@@ -133,7 +137,7 @@ func (s *Store) changeTimeline(ctx context.Context, o kv.UpdateOptions, fn func(
 // as it can be reached. Call it before a store opens on the metadata. With r.Hold it scans all segment records.
 func (s *Store) RecordRewind(ctx context.Context, r Rewind) error {
 	hold := UndoHold{Since: s.clock.Now().UTC()}
-	if r.Hold {
+	if r.At = hold.Since; r.Hold {
 		err := s.engine.View(ctx, func(r kv.Reader) error {
 			return scanAll(ctx, r, []byte{tabSegment}, func(k, _ []byte) error {
 				copy(hold.Last[:], k[1:])

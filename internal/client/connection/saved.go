@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -28,6 +29,8 @@ type Saved struct {
 	MadeDir bool        `json:"made_dir,omitempty"`
 	DirPerm fs.FileMode `json:"dir_perm,omitempty"` // original permissions of Dir; 0 if unknown
 	Volume  string      `json:"volume,omitempty"`
+
+	AcceptedRewind time.Time `json:"accepted_rewind,omitzero"` // api.Rewind.At of the one that the user has accepted
 }
 
 // File is the path of a saved connection.

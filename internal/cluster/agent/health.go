@@ -76,7 +76,7 @@ func (l *Agent) storeStatus(ctx context.Context, _ api.Empty) (api.Status, error
 		out.Problems = append([]string{f.Text + ". " + f.Remedy}, out.Problems...)
 	}
 	reportClone(l, &out)
-	_, out.Summary = out.Summarize()
+	out.Summary = out.Summarize()
 	return out, nil
 }
 

@@ -246,7 +246,7 @@ func recordForkPoint(ctx context.Context, m *meta.Store, end checkpoint.Position
 		return err
 	}
 	// Hold: the lost voters may return with their logs, which still need the segments that this one deletes.
-	if err := m.RecordRewind(ctx, meta.Rewind{Hold: true}); err != nil {
+	if err := m.RecordRewind(ctx, meta.Rewind{Hold: true, To: end.Stamp.Time().UTC()}); err != nil {
 		return err
 	}
 	// 'meta restore --undo' would otherwise go back to before an earlier restore, and take this hold for that one's.

@@ -14,7 +14,7 @@ const (
 // KitReminder says whether a recovery kit is saved. It does not affect Status.Health.
 type KitReminder struct {
 	State    string `json:"state"`
-	Reminder string `json:"reminder,omitempty"` // a sentence; empty with KitSaved
+	Reminder string `json:"reminder,omitempty"` // a sentence; empty with KitSaved, and in a Status once RemindKit is declined
 }
 
 // Kits are the recovery kits that open the keyring, without their secrets.

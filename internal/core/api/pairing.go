@@ -53,6 +53,12 @@ type ServerAddresses struct {
 	URLs []string `json:"urls"` // as in Pairing
 }
 
+// Rewind is the last recovery or rollback, after which the server may lack changes that it had acknowledged.
+type Rewind struct {
+	At time.Time `json:"at,omitzero"` // zero: none is recorded
+	To time.Time `json:"to,omitzero"` // of the last change that was kept; zero if unknown
+}
+
 // PairedDevice is an access key that belongs to one device.
 type PairedDevice struct {
 	ID        string    `json:"id"` // of the access key

@@ -14,7 +14,7 @@ type Status struct {
 	Problems []string  `json:"problems"` // what needs the operator's attention, empty when all is well
 	// Advice maps an entry of Problems to its remedy, if the entry does not include one.
 	Advice map[string]string `json:"advice,omitempty"`
-	// Summary is the second result of Summarize. Servers of earlier releases omit it.
+	// Summary is the result of Summarize. Servers of earlier releases omit it.
 	Summary string `json:"summary,omitempty"`
 	// Health is HealthLost if data is unreadable now or the server is not ready, HealthAttention if there are problems
 	// or missing copies, and otherwise HealthOK.
@@ -322,6 +322,10 @@ type Survival struct {
 	Scenarios []Verdict `json:"scenarios,omitempty"`
 	// Assumptions lists conditions that the result assumes although they do not hold.
 	Assumptions []string `json:"assumptions,omitempty"`
+	// NoKit means that no up-to-date recovery kit is saved.
+	NoKit bool `json:"no_kit,omitempty"`
+	// Declined are the kinds of Reminder that the owner does not want.
+	Declined []string `json:"declined,omitempty"`
 }
 
 // Kinds of SurvivalFailure, beside those of ClusterLoss.
@@ -376,6 +380,8 @@ type Verdict struct {
 const (
 	RemindSnapshots = "snapshots"
 	RemindAlerts    = "alerts"
+	RemindCopies    = "copies" // see Survival.MissingSafeguards
+	RemindKit       = "kit"    // likewise
 )
 
 // Reminder is a protection that the store lacks, and that its owner has not declined.

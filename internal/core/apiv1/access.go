@@ -93,6 +93,8 @@ var (
 	ListPaired      = JSON[api.PairedDevicesReq, api.PairedDevices]{get("/v1/paired", "List paired devices. A member sees their own.")}
 	ServerAddresses = JSON[api.Empty, api.ServerAddresses]{get("/v1/paired/addresses",
 		"List the addresses of the server and its nodes, which connected computers keep. A member may.")}
+	LastRewind = JSON[api.Empty, api.Rewind]{get("/v1/paired/rewind",
+		"Show to what time the last recovery or rollback has taken the server back. A member may.")}
 	CreateAppPassword = JSON[api.AppPasswordCreate, api.AppPassword]{post("/v1/paired/app-password",
 		"Make a password for one WebDAV client; it is shown once. A member may, for themselves.")}
 	RevokePaired = JSON[api.PairedRevoke, api.PairedDevice]{post("/v1/paired/revoke",

@@ -113,7 +113,7 @@ func TestFailedJobsThatStillMatter(t *testing.T) {
 }
 
 // endlessScan is metadata whose segments take for ever to count.
-type endlessScan struct{}
+type endlessScan struct{ redundancy.Meta }
 
 func (endlessScan) WatchSegments(func(meta.SegmentChange)) {}
 func (endlessScan) EachSegmentState(ctx context.Context, _ func(kv.Seq), _ func(*meta.SegmentState) error) error {

@@ -99,7 +99,8 @@ func (n *Checker) Problems(ctx context.Context) (found []problem.Problem, unknow
 		return nil, nil, err
 	}
 	if st.Redundancy.State == api.RedundancyCounting {
-		unknown = []string{kindLost, kindUnverified, kindMissing, leader.KindTogether, api.WeakData}
+		unknown = []string{kindLost, kindUnverified, kindMissing, leader.KindTogether, api.WeakData,
+			safeguardPrefix + api.RemindCopies, safeguardPrefix + api.RemindKit}
 	}
 	if _, complete := n.Drives.Table.Disks.Problems(); !complete {
 		unknown = append(unknown, drives.KindDiskFailing)
@@ -107,6 +108,9 @@ func (n *Checker) Problems(ctx context.Context) (found []problem.Problem, unknow
 	st.Drives = n.Drives.Table.Failing()
 	groups, _ := n.Groups.List(ctx) // first: a group may answer meanwhile
 	found, err = n.problems(ctx, &st)
+	if n.Survival.Config.Group == 0 && !n.Drives.Table.Guard.ReadOnly() { // elsewhere nothing can be declined
+		found = append(found, safeguardProblems(&st, found)...)
+	}
 	for i := range groups {
 		if g := &groups[i]; g.Unasked && g.Settled { // a failover neither takes a group away nor ends its problems
 			unknown = append(unknown, leader.KindGroup)

@@ -2,6 +2,7 @@ package health
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
@@ -144,7 +145,10 @@ func (n *Status) assemble(ctx context.Context) (api.Status, error) {
 	n.addBuckets(ctx, &out)
 	n.addGroups(ctx, &out)
 	n.priceBuckets(&out)
-	_, out.Summary = out.Summarize()
+	if out.Kit != nil && slices.Contains(out.Survival.Declined, api.RemindKit) {
+		out.Kit.Reminder = ""
+	}
+	out.Summary = out.Summarize()
 	return out, nil
 }
 

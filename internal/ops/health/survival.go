@@ -50,6 +50,8 @@ type Survival struct {
 	DataDir      string
 	// Kit is admin.Kits.Reminder.
 	Kit func(context.Context) *api.KitReminder
+	// Declined is setup.Guide.Declined.
+	Declined func(context.Context) []string
 	// DrillFault is drill.Runner.Fault.
 	DrillFault func() *api.DrillResult
 }
@@ -101,6 +103,7 @@ func (n *Survival) judge(ctx context.Context, failedDrill *api.DrillResult) (*ap
 		in.addFailedDrill(failedDrill)
 	}
 	v := survival.Judge(&in.store)
+	v.NoKit, v.Declined = in.store.NoKit, n.Declined(ctx)
 	if len(in.images) > 0 {
 		v.Assumptions = []string{fmt.Sprintf("temporary image files count as real disks, which suits a trial only: %s", strings.Join(in.images, ", "))}
 	}
@@ -321,6 +324,25 @@ func survivalProblems(v *api.Survival, nodes int, found []problem.Problem) (out 
 			continue
 		}
 		out = append(out, leader.WeaknessProblem(w))
+	}
+	return out
+}
+
+// safeguardPrefix, followed by the kind of an api.Reminder, is the kind of its notice.
+const safeguardPrefix = "unprotected_"
+
+// safeguardProblems returns the missing safeguards as problems for notices. Status does not list them as problems,
+// because its health sets an exit code. A store without data may still be in its set-up, and has none.
+func safeguardProblems(st *api.Status, found []problem.Problem) (out []problem.Problem) {
+	if st.Redundancy.Stored.Segments == 0 {
+		return nil
+	}
+	reported := slices.ContainsFunc(found, func(p problem.Problem) bool { return p.Kind == api.WeakOneCopy })
+	for _, r := range st.Survival.MissingSafeguards() {
+		if r.Kind != api.RemindCopies || !reported {
+			text, todo, _ := strings.Cut(r.Text, ". ")
+			out = append(out, problem.New(safeguardPrefix+r.Kind, problem.Warning, "", "%s", text).WithAdvice("%s", todo))
+		}
 	}
 	return out
 }

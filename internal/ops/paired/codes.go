@@ -126,6 +126,10 @@ func (a *API) redeem(ctx context.Context, req api.PairingRedeem) (api.Pairing, e
 	return api.Pairing{Device: describe(&k), Secret: k.Secret, URLs: a.allURLs()}, nil
 }
 
+func (a *API) lastRewind(ctx context.Context, _ api.Empty) (api.Rewind, error) {
+	return a.o.Rewind(ctx)
+}
+
 func (a *API) addresses(context.Context, api.Empty) (api.ServerAddresses, error) {
 	return api.ServerAddresses{URLs: a.allURLs()}, nil
 }

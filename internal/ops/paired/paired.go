@@ -44,6 +44,7 @@ type Options struct {
 	Cluster  func() (api.Cluster, error) // fails if the server is not in a cluster
 	Sessions func() *session.Server      // nil: there are none
 	Publish  func(context.Context) error // as in rest.Options
+	Rewind   func(context.Context) (api.Rewind, error)
 }
 
 // API serves the REST routes for devices. It is safe for concurrent use.
@@ -65,6 +66,7 @@ func (a *API) Endpoints() []rest.Endpoint {
 		rest.JSON(apiv1.RedeemPairingCode, open, a.redeem).WithAuth(a.admit),
 		rest.JSON(apiv1.ListPaired, admin, a.list).AllowUsers(),
 		rest.JSON(apiv1.ServerAddresses, admin, a.addresses).AllowUsers(),
+		rest.JSON(apiv1.LastRewind, admin, a.lastRewind).AllowUsers(),
 		rest.JSON(apiv1.CreateAppPassword, admin, a.createAppPassword).AllowUsers(),
 		rest.JSON(apiv1.RevokePaired, admin, a.revoke).AllowUsers(),
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"unicode/utf8"
 
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -65,6 +66,8 @@ type Guide struct {
 	machine    *machine
 	changeMu   sync.Mutex // serializes changes, and so also limits concurrent bucket tests
 	progressMu sync.Mutex // serializes updates of the progress record; taken after changeMu
+
+	declined atomic.Pointer[[]string] // caches progress.Declined; nil: not read. Stored under progressMu
 }
 
 // New returns the guide of a store. It does no I/O.
@@ -121,7 +124,26 @@ func (g *Guide) update(ctx context.Context, change func(*progress)) error {
 		return err
 	}
 	change(&p)
+	defer g.declined.Store(nil)
 	return g.o.Meta.PutSettingJSON(ctx, progressSetting, p)
+}
+
+// Declined returns the kinds of api.Reminder that the owner does not want; none if that cannot be read. Notices poll
+// it, so a server that writes the metadata reads it only once. The result must not be modified.
+func (g *Guide) Declined(ctx context.Context) []string {
+	if list := g.declined.Load(); list != nil {
+		return *list
+	}
+	if !g.progressMu.TryLock() { // an update may be waiting for the metadata, and status must not
+		p, _ := g.progress(ctx)
+		return p.Declined
+	}
+	defer g.progressMu.Unlock()
+	p, err := g.progress(ctx)
+	if err == nil && !g.o.Drives.Guard.ReadOnly() {
+		g.declined.Store(&p.Declined)
+	}
+	return p.Declined
 }
 
 func (p *progress) markDone(step string) {
@@ -154,8 +176,9 @@ func (g *Guide) mark(ctx context.Context, req api.SetupMark) (api.Setup, error) 
 	if req.Step != "" && !slices.Contains(steps, req.Step) {
 		return api.Setup{}, invalid("step", "there is no step %q: want one of %s", req.Step, strings.Join(steps, ", "))
 	}
-	if !slices.Contains([]string{"", api.RemindSnapshots, api.RemindAlerts}, req.Decline) {
-		return api.Setup{}, invalid("decline", "there is no reminder %q: want %s or %s", req.Decline, api.RemindSnapshots, api.RemindAlerts)
+	kinds := []string{api.RemindSnapshots, api.RemindAlerts, api.RemindCopies, api.RemindKit}
+	if req.Decline != "" && !slices.Contains(kinds, req.Decline) {
+		return api.Setup{}, invalid("decline", "there is no reminder %q: want one of %s", req.Decline, strings.Join(kinds, ", "))
 	}
 	if req.Finished != nil && *req.Finished {
 		if err := g.normalize(ctx); err != nil {

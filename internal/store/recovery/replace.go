@@ -159,7 +159,7 @@ func (r *rebuild) reportGap(ctx context.Context, s *staged) error {
 // seal writes into the staged metadata all that must be there from the moment of the commit.
 func (r *rebuild) seal(ctx context.Context, s *staged, p procedure) error {
 	otherHistory := s.undo != nil || s.gap != nil || s.rollback || s.uncompared || len(s.Missing) > 0 && !p.automatic
-	if err := s.meta.RecordRewind(ctx, meta.Rewind{Rollback: s.rollback, Hold: otherHistory}); err != nil {
+	if err := s.meta.RecordRewind(ctx, meta.Rewind{Rollback: s.rollback, Hold: otherHistory, To: s.As}); err != nil {
 		return err
 	}
 	if p.automatic {

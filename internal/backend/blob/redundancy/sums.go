@@ -74,11 +74,13 @@ type sums struct {
 	domains map[string]*Sum // by domain, the segments that its loss would make unreadable
 	units   [UnitCount]map[string]*Loss
 	layouts map[Layout]int64
-	layout  tolerance.Layout // scratch space for count
+	lost    map[fsapi.SegmentID]Sum // the segments of class Lost; nil once they were more than maxLostTracked
+	layout  tolerance.Layout        // scratch space for count
 }
 
 func newSums() *sums {
 	s := &sums{drives: map[fsapi.DriveID]*DriveUsage{}, domains: map[string]*Sum{}, layouts: map[Layout]int64{}}
+	s.lost = map[fsapi.SegmentID]Sum{}
 	for u := range s.units {
 		s.units[u] = map[string]*Loss{}
 	}
@@ -132,6 +134,9 @@ func (s *sums) count(sign int64, p *meta.SegmentState, status map[fsapi.DriveID]
 		class = Unverified
 	}
 	s.classes[class].add(sign, sign*p.Size)
+	if class == Lost {
+		s.trackLost(p.ID, Sum{sign, sign * p.Size})
+	}
 	if !survives {
 		return
 	}

@@ -28,6 +28,7 @@ import (
 type Meta interface {
 	WatchSegments(fn func(meta.SegmentChange))
 	EachSegmentState(ctx context.Context, begin func(kv.Seq), fn func(p *meta.SegmentState) error) error
+	SegmentState(ctx context.Context, id fsapi.SegmentID) (p *meta.SegmentState, liveBytes int64, err error)
 }
 
 var _ Meta = (*meta.Store)(nil)
@@ -242,12 +243,12 @@ func (t *Tally) Summary(ctx context.Context) (Summary, error) {
 		case <-counted:
 			continue
 		case <-timeout:
-			return t.withoutDamaged(ctx, t.summary(true)), nil
+			return t.withoutDamaged(ctx, t.withoutDeleted(ctx, true)), nil
 		case <-ctx.Done():
 			return Summary{}, fsapi.Wrap(fsapi.KindOf(ctx.Err()), ctx.Err(), "count the copies of segments")
 		}
 	}
-	return t.withoutDamaged(ctx, t.summary(false)), nil
+	return t.withoutDamaged(ctx, t.withoutDeleted(ctx, false)), nil
 }
 
 // Wait blocks until the first count is complete. It returns errors of ctx and of the metadata.
@@ -259,12 +260,13 @@ func (t *Tally) Wait(ctx context.Context) error {
 	}
 }
 
-func (t *Tally) summary(behind bool) Summary {
+// summary returns a copy of the counters, and of sums.lost.
+func (t *Tally) summary(behind bool) (Summary, map[fsapi.SegmentID]Sum) {
 	out := Summary{Stale: behind, Classes: map[Class]Sum{}, Drives: map[fsapi.DriveID]DriveUsage{}, Domains: map[string]Sum{}}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.current == nil {
-		return out
+		return out, nil
 	}
 	out.PendingBytes = t.current.sums.pending
 	out.Ready, out.Seq = true, max(t.current.seq, t.current.last)
@@ -288,5 +290,5 @@ func (t *Tally) summary(behind bool) Summary {
 			out.Domains[d] = *s
 		}
 	}
-	return out
+	return out, maps.Clone(t.current.sums.lost)
 }

@@ -24,6 +24,22 @@ type rig struct {
 	at   map[fsapi.DriveID]redundancy.DriveStatus // guarded by mu
 	next byte
 	all  []fsapi.SegmentID
+
+	deleted sync.Map // the segments without live bytes
+}
+
+// inUse gives live bytes to all segments but the deleted ones.
+type inUse struct {
+	*meta.Store
+	deleted *sync.Map
+}
+
+func (m inUse) SegmentState(ctx context.Context, id fsapi.SegmentID) (*meta.SegmentState, int64, error) {
+	p, live, err := m.Store.SegmentState(ctx, id)
+	if _, deleted := m.deleted.Load(id); !deleted {
+		live = 90
+	}
+	return p, live, err
 }
 
 func newRig(t *testing.T, drives int) *rig {
@@ -61,7 +77,7 @@ func (r *rig) places() map[fsapi.DriveID]redundancy.DriveStatus {
 }
 
 func (r *rig) tally() *redundancy.Tally {
-	return redundancy.New(redundancy.Options{Meta: r.meta, Drives: r.places})
+	return redundancy.New(redundancy.Options{Meta: inUse{r.meta, &r.deleted}, Drives: r.places})
 }
 
 // add records a segment that should have n replicas, and has them on some drives.
@@ -263,7 +279,7 @@ func TestUnverifiedIsNotLost(t *testing.T) {
 	r.shards(2, 1, 1, 2, 3)
 	missing, spared, away := r.add(1, 1), r.add(2, 1, 2), r.add(1, 3)
 	var found []fsapi.SegmentID
-	y := redundancy.New(redundancy.Options{Meta: r.meta, Drives: r.places, BadParts: func(ctx context.Context, fn func(*meta.SegmentState, int64, []fsapi.DriveID)) error {
+	y := redundancy.New(redundancy.Options{Meta: inUse{r.meta, &r.deleted}, Drives: r.places, BadParts: func(ctx context.Context, fn func(*meta.SegmentState, int64, []fsapi.DriveID)) error {
 		for _, id := range found {
 			s, _, err := r.meta.SegmentState(ctx, id)
 			if err != nil {
@@ -285,7 +301,7 @@ func TestUnverifiedIsNotLost(t *testing.T) {
 func TestUnreadableDamageIsBehind(t *testing.T) {
 	r := newRig(t, 1)
 	r.add(1, 1)
-	y := redundancy.New(redundancy.Options{Meta: r.meta, Drives: r.places, BadParts: func(context.Context, func(*meta.SegmentState, int64, []fsapi.DriveID)) error {
+	y := redundancy.New(redundancy.Options{Meta: inUse{r.meta, &r.deleted}, Drives: r.places, BadParts: func(context.Context, func(*meta.SegmentState, int64, []fsapi.DriveID)) error {
 		return fsapi.IO
 	}})
 	if err := y.Wait(t.Context()); err != nil {
@@ -293,5 +309,19 @@ func TestUnreadableDamageIsBehind(t *testing.T) {
 	}
 	if s, err := y.Summary(t.Context()); err != nil || !s.Ready || !s.Stale {
 		t.Errorf("Ready is %v, Behind %v, error %v", s.Ready, s.Stale, err)
+	}
+}
+
+func TestDeletedDataIsNotLost(t *testing.T) {
+	r := newRig(t, 2)
+	y := r.tally()
+	first, second := r.add(1, 2), r.add(1, 2)
+	r.set(2, false)
+	want(t, y, "without the drive", 0, 0, 0, 0, 200)
+	r.deleted.Store(first, true)
+	want(t, y, "with one file deleted", 0, 0, 0, 0, 100)
+	r.deleted.Store(second, true)
+	if s := want(t, y, "with both deleted", 0, 0, 0, 0, 0); s.Classes[redundancy.Lost].Segments+s.LostToMissingDrives.Segments != 0 {
+		t.Errorf("segments are lost: %+v", s)
 	}
 }
