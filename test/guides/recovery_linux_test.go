@@ -93,7 +93,7 @@ func recoverFromBucket(t *testing.T, p *page, s recoverySteps) {
 	old.run(strings.Replace(saved, "ID", strings.Fields(old.run("head -1 kit.txt"))[3], 1))
 	old.run(p.sh("Try a recovery first"), "the kit opens the store")
 	paper := old.run("grep '^[0-9][0-9]:' kit.txt")
-	old.run("systemctl kill -s KILL strake")
+	old.run("strake flush; systemctl kill -s KILL strake") // the bucket learns that the kit is saved
 
 	fresh.installPackage()
 	fresh.write("kit.txt", paper)
@@ -118,6 +118,7 @@ func recoverFromDisks(t *testing.T, s recoverySteps) {
 	m.disks("/mnt/disk1", "/mnt/disk2")
 	m.run(`systemctl start strake; echo correct horse >anna
 		strake setup --disk /mnt/disk1 --disk /mnt/disk2 --copies recommended --network --person anna --password-file anna --kit kit.txt`)
+	m.run("strake kit saved " + strings.Fields(m.run("head -1 kit.txt"))[3])
 	laptop.run("strake connect " + find(t, pairingCode, m.run("strake pair anna")) + " nas")
 	m.run(putPhoto + "; systemctl kill -s KILL strake; rm -r /var/lib/strake; systemctl start strake; systemctl stop strake")
 

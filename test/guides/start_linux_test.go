@@ -113,7 +113,7 @@ systemctl() {
 		t.Fatalf("a store of the service is not left alone: %v", err)
 	}
 	m.run("rmdir /var/lib/strake/meta /var/lib/strake")
-	m.run(shell+steps, "all is well", "/var/lib/strake/drives/main")
+	m.run(shell+steps, "nothing is damaged, but you need a recovery kit", "/var/lib/strake/drives/main")
 	m.run(shell + p.sh(move))
 
 	m.run(anna + "bash -euc 'cmp photo /srv/strake/photo; echo more >>/srv/strake/photo; echo new >/srv/strake/new'")
