@@ -97,7 +97,7 @@ func (s *server) startNotices(ctx context.Context) error {
 	self, _ := s.stack.nodes.Table.Leader()
 	return s.stack.notices.Start(ctx, health.NoticeOptions{
 		Node: &st.Node, Name: self.Name, Settings: s.live, Drives: st.Drives, Upkeep: st.Upkeep, Backups: st.Backups, Jobs: s.stack.admin.Jobs,
-		Problems: s.checker().Problems, Certificates: s.certificates, Run: st.Run, ChangeSettings: s.stack.nodes.ChangeSettings, Uplink: s.stack.uplink,
+		Problems: s.checker().ForNotices, Certificates: s.certificates, Run: st.Run, ChangeSettings: s.stack.nodes.ChangeSettings, Uplink: s.stack.uplink,
 		Failover: s.term != nil,
 	})
 }

@@ -183,7 +183,7 @@ type NoticeOptions struct {
 	Failover bool    // this is a leader of voters, which must start despite a bad receiver
 
 	ChangeSettings func(context.Context, api.SettingsChange) (api.SettingsChanged, error)       // the shared ones
-	Problems       func(context.Context) (found []problem.Problem, unknown []string, err error) // Checker.Problems
+	Problems       func(context.Context) (found []problem.Problem, unknown []string, err error) // Checker.ForNotices
 	Certificates   func() map[string]*x509.Certificate
 	Run            func(ctx context.Context, name string, loop func(context.Context) error) // starts a background loop
 }

@@ -94,8 +94,23 @@ func (n *Checker) measure(ctx context.Context, out *api.Status) (err error) {
 // Problems returns all current problems. Its cost does not grow with the stored data. unknown lists
 // the kinds that cannot be judged yet after a start.
 func (n *Checker) Problems(ctx context.Context) (found []problem.Problem, unknown []string, err error) {
-	st := api.Status{Following: n.Following()}
-	if err := n.measure(ctx, &st); err != nil {
+	return n.poll(ctx, new(api.Status))
+}
+
+// ForNotices is Problems with the missing safeguards, which must not fail a check.
+func (n *Checker) ForNotices(ctx context.Context) (found []problem.Problem, unknown []string, err error) {
+	var st api.Status
+	found, unknown, err = n.poll(ctx, &st)
+	if err == nil && n.Survival.Config.Group == 0 && !n.Drives.Table.Guard.ReadOnly() { // elsewhere nothing can be declined
+		found = append(found, safeguardProblems(&st, found)...)
+	}
+	return found, unknown, err
+}
+
+// poll implements Problems, and leaves its measurements in st.
+func (n *Checker) poll(ctx context.Context, st *api.Status) (found []problem.Problem, unknown []string, err error) {
+	st.Following = n.Following()
+	if err := n.measure(ctx, st); err != nil {
 		return nil, nil, err
 	}
 	if st.Redundancy.State == api.RedundancyCounting {
@@ -107,10 +122,7 @@ func (n *Checker) Problems(ctx context.Context) (found []problem.Problem, unknow
 	}
 	st.Drives = n.Drives.Table.Failing()
 	groups, _ := n.Groups.List(ctx) // first: a group may answer meanwhile
-	found, err = n.problems(ctx, &st)
-	if n.Survival.Config.Group == 0 && !n.Drives.Table.Guard.ReadOnly() { // elsewhere nothing can be declined
-		found = append(found, safeguardProblems(&st, found)...)
-	}
+	found, err = n.problems(ctx, st)
 	for i := range groups {
 		if g := &groups[i]; g.Unasked && g.Settled { // a failover neither takes a group away nor ends its problems
 			unknown = append(unknown, leader.KindGroup)
