@@ -23,13 +23,13 @@ func TestBucketFollowsScheduleAgain(t *testing.T) {
 	r.run("snapshot", "schedule", "set", "--daily", "5")
 	r.run("snapshot", "schedule", "set", "--daily", "30", "--volume", "media")
 	r.says("5 daily snapshots instead of 30", "snapshot", "schedule", "set", "--inherit", "--volume", "media")
-	if out, err := r.try("snapshot", "schedule", "set", "--inherit", "--volume", "plain"); err == nil || !strings.Contains(out, "S3 bucket") {
-		t.Errorf("a volume that is no bucket: %v\n%s", err, out)
+	if out, err := r.try("snapshot", "schedule", "set", "--inherit"); err == nil || !strings.Contains(out, "only another volume") {
+		t.Errorf("the default volume: %v\n%s", err, out)
 	}
 	r.run("snapshot", "schedule", "set", "--daily", "6")
 	var all api.Schedules
 	r.decode(&all, "snapshot", "schedule", "list")
-	if s := all.Schedules; len(s) != 2 || s[0].Daily != 6 || s[1].Daily != 6 {
+	if s := all.Schedules; len(s) != 3 || s[0].Daily != 6 || s[1].Daily != 6 || s[2].Daily != 6 {
 		t.Errorf("the schedules are %+v", s)
 	}
 }
