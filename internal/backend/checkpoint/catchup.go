@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/retrybudget"
 )
@@ -109,6 +111,9 @@ func (j *catchUpPass) run(ctx context.Context) error {
 		return err
 	}
 	if j.full {
+		if err := j.deleteNames(ctx, p.spareCopies(func(blobID) bool { return true })); err != nil {
+			return err
+		}
 		if err := j.dropHistory(ctx); err != nil {
 			return err
 		}
@@ -131,7 +136,11 @@ func (j *catchUpPass) run(ctx context.Context) error {
 			if err := j.deleteExpired(ctx); err != nil {
 				return err
 			}
-			return j.putKeyring(ctx)
+			if err := j.putKeyring(ctx); err != nil {
+				return err
+			}
+			j.storeSecondCopies(ctx)
+			return nil
 		}
 		if err != nil {
 			return err
@@ -157,7 +166,16 @@ func (j *catchUpPass) list(ctx context.Context) error {
 		if measure {
 			measured, _ = p.d.Capacity(ctx) // zero: not known
 		}
-		pins, _, err = listBlobs(ctx, p.d, func(o blobID, size int64) { found[o] = storedBlob{size: size} })
+		pins, _, err = listBlobs(ctx, p.d, func(o blobID, size int64, on drive.Drive) {
+			switch first, listed := found[o]; {
+			case !isSecondCopy(on):
+				found[o] = storedBlob{size: size}
+			case listed:
+				found[o] = storedBlob{size: first.size, copies: bothCopies}
+			default:
+				found[o] = storedBlob{size: size, copies: onlySecond}
+			}
+		})
 		return err
 	})
 	if err != nil {
@@ -168,6 +186,7 @@ func (j *catchUpPass) list(ctx context.Context) error {
 	}
 	for o, b := range found {
 		if was := p.blobs[o]; was.size == b.size && !was.damaged {
+			was.copies = b.copies
 			found[o] = was
 		}
 	}
@@ -185,15 +204,16 @@ func (j *catchUpPass) storeGroup(ctx context.Context, g storedGroup) (err error)
 	if err := j.putKeyring(ctx); err != nil {
 		return err
 	}
+	stored := storedBlob{size: g.size, copies: p.blobs[g.blobID].copies.withFirst()}
 	if blob := s.cache[g.blobID]; blob != nil {
 		p.put = &groupPut{alive: time.Now()}
-		err = j.unlocked(func() error { return putGroup(ctx, p.d, g.blobID, g.stamp, blob, s.o.StoreKey) })
+		stored.copies, err = j.putGroup(ctx, g, blob)
 		p.put = nil
 	} else {
 		err = j.fetch(ctx, g.blobID, func() error { return nil })
 	}
 	if err == nil {
-		p.blobs[g.blobID] = storedBlob{size: g.size}
+		p.blobs[g.blobID] = stored
 		s.publish()
 	}
 	return err
@@ -203,7 +223,7 @@ func (j *catchUpPass) storeGroup(ctx context.Context, g storedGroup) (err error)
 // meanwhile.
 func (j *catchUpPass) storeBase(ctx context.Context, base blobID) error {
 	s, p := j.s, j.p
-	stored := storedBlob{size: s.baseBytes, stamp: s.baseStamp}
+	stored := storedBlob{size: s.baseBytes, stamp: s.baseStamp, copies: p.blobs[base].copies.withFirst()}
 	p.suspect, p.copyingBase = base, true
 	defer func() { p.copyingBase = false }()
 	s.publish()
@@ -213,13 +233,7 @@ func (j *catchUpPass) storeBase(ctx context.Context, base blobID) error {
 	continueLog := func() error {
 		s.logMu <- struct{}{}
 		defer unlock(s.logMu)
-		switch i := groupAfter(s.groups, p.seq); {
-		case !p.hasUpTo(s.epoch, 0): // its keyring may be another history's, and stays as long as that
-			return nil
-		case i < len(s.groups) && p.hasUpTo(s.epoch, s.groups[i].first-1):
-			return j.storeGroup(ctx, s.groups[i])
-		}
-		return j.putKeyring(ctx)
+		return j.continueLog(ctx)
 	}
 	err := j.fetch(ctx, base, continueLog)
 	if j.full && errors.Is(err, fsapi.NoSpace) && j.dropOutdatedLog(ctx, base) {
@@ -236,11 +250,26 @@ func (j *catchUpPass) storeBase(ctx context.Context, base blobID) error {
 	return nil
 }
 
-// sources returns the other drives that may have a blob, the cheapest first, and of those the healthy ones.
+// continueLog stores the next group, if the drive's log leads up to it. It is for the pauses of a long copy.
+func (j *catchUpPass) continueLog(ctx context.Context) error {
+	s, p := j.s, j.p
+	switch i := groupAfter(s.groups, p.seq); {
+	case !p.hasUpTo(s.epoch, 0): // its keyring may be another history's, and stays as long as that
+		return nil
+	case i < len(s.groups) && p.hasUpTo(s.epoch, s.groups[i].first-1):
+		return j.storeGroup(ctx, s.groups[i])
+	}
+	return j.putKeyring(ctx)
+}
+
+// sources returns the other drives that may have a blob, and second copies that are all that a drive has of it. The cheapest
+// come first, and of those the healthy ones.
 func (j *catchUpPass) sources(o blobID) (list []drive.Drive) {
 	var unconfirmed []drive.Drive
 	for _, from := range j.s.drives.sorted() {
 		switch {
+		case from.blobs[o].copies == onlySecond:
+			unconfirmed = append(unconfirmed, from.holder(o))
 		case from == j.p:
 		case from.err == nil && from.has(o):
 			list = append(list, from.d)
@@ -290,7 +319,8 @@ func copyFromAny(ctx context.Context, sources []drive.Drive, to drive.Drive, o b
 }
 
 // copyBlob copies a blob, and verifies it on the way, so that the source is read once. readErr is an error of the
-// source. A checkpoint is read back, since it replaces all that the drive had before. rewrite is as for createBlob.
+// source. A checkpoint is read back, since it replaces all that the drive had before; its second copy does not.
+// rewrite is as for createBlob.
 func copyBlob(ctx context.Context, from, to drive.Drive, o blobID, key []byte, pause func() error, rewrite bool) (readErr, err error) {
 	r, readErr := openBlob(ctx, from, o, key)
 	if readErr != nil {
@@ -317,7 +347,7 @@ func copyBlob(ctx context.Context, from, to drive.Drive, o blobID, key []byte, p
 	}
 	err = w.Commit(ctx)
 	existed := errors.Is(err, fsapi.Exist) && !rewrite // an abandoned upload may have ended since
-	if !existed && (err != nil || o.kind != kindCheckpoint) {
+	if !existed && (err != nil || o.kind != kindCheckpoint || isSecondCopy(to)) {
 		return nil, err
 	}
 	if r, err = openBlob(ctx, to, o, key); err == nil {
@@ -360,8 +390,9 @@ func (j *catchUpPass) deleteExpired(ctx context.Context) error {
 			continue
 		}
 		var r *blobReader
+		on := p.holder(o)
 		err := j.unlocked(func() (err error) {
-			r, err = openBlob(ctx, p.d, o, s.o.StoreKey)
+			r, err = openBlob(ctx, on, o, s.o.StoreKey)
 			return err
 		})
 		if b.damaged = errors.Is(err, fsapi.Corrupt); err == nil {
@@ -380,7 +411,9 @@ func (j *catchUpPass) deleteExpired(ctx context.Context) error {
 	}) {
 		expired = nil
 	}
-	if err := j.deleteBlobs(ctx, expired); err != nil {
+	needed := *cmp.Or(keep.kept, keep.base)
+	superseded := p.spareCopies(func(o blobID) bool { return supersededBy(o, needed) && !s.inLog(o) })
+	if err := j.deleteNames(ctx, append(superseded, p.forget(expired)...)); err != nil {
 		return err
 	}
 	// A cut shows until the history is as long as it should be.
@@ -390,13 +423,26 @@ func (j *catchUpPass) deleteExpired(ctx context.Context) error {
 }
 
 func (j *catchUpPass) deleteBlobs(ctx context.Context, list []blobID) error {
-	if len(list) == 0 {
-		return nil
+	return j.deleteNames(ctx, j.p.forget(list))
+}
+
+// forget removes blobs from p.blobs, and returns the names of all their copies.
+func (p *driveState) forget(list []blobID) (names []string) {
+	for _, o := range list {
+		if p.blobs[o].copies != onlyFirst {
+			names = append(names, o.name()+ditto.Suffix)
+		}
+		if p.blobs[o].copies != onlySecond {
+			names = append(names, o.name())
+		}
+		delete(p.blobs, o)
 	}
-	names := make([]string, len(list))
-	for i, o := range list {
-		names[i] = o.name()
-		delete(j.p.blobs, o)
+	return names
+}
+
+func (j *catchUpPass) deleteNames(ctx context.Context, names []string) error {
+	if len(names) == 0 {
+		return nil
 	}
 	return j.unlocked(func() error { return drive.DeleteMany(ctx, j.p.d, names) })
 }
@@ -418,12 +464,14 @@ func (j *catchUpPass) putKeyring(ctx context.Context) error {
 	return err
 }
 
-// listBlobs calls fn for every checkpoint and group on a drive, with its size. It returns the drive's pins, and whether it has
-// mirror files.
-func listBlobs(ctx context.Context, d drive.Drive, fn func(blobID, int64)) (pins []pin, mirrors bool, err error) {
+// listBlobs calls fn for every checkpoint and group on a drive, with its size and the drive on which it opens: d, or
+// afterwards its secondCopy. It returns the drive's pins, and whether it has mirror files.
+func listBlobs(ctx context.Context, d drive.Drive, fn func(o blobID, size int64, on drive.Drive)) (pins []pin, mirrors bool, err error) {
 	err = d.List(ctx, Prefix, "", func(b drive.Blob) error {
 		if o, ok := parseName(b.Name); ok {
-			fn(o, b.Size)
+			fn(o, b.Size, d)
+		} else if o, ok := parseName(strings.TrimSuffix(b.Name, ditto.Suffix)); ok {
+			fn(o, b.Size, secondCopy{d})
 		} else if p, ok := parsePin(b.Name); ok {
 			pins = append(pins, p)
 		}

@@ -25,6 +25,10 @@
 //
 // The states that Options.Keep names are exempt from these limits.
 //
+// # Second copies
+//
+// A bucket has each blob of the log twice, so that one lost object leaves no gap: see secondcopy.go.
+//
 // # Other histories and stores
 //
 // An epoch with batches that the engine lacks is pinned, and outlasts these limits: see Pin. A Shipper takes all of meta/ for

@@ -43,6 +43,9 @@ type driveState struct {
 	backoff   time.Duration
 	retryAt   time.Time // no pass before, unless a Flush asks for one
 
+	secondBackoff time.Duration
+	secondRetry   time.Time // no second copy is written before
+
 	unusedByPolicy bool           // see Options.UnusedByPolicy
 	full           bool           // it ran out of space since its last checkpoint
 	measured       drive.Capacity // at its last listing; zero: not known
@@ -54,9 +57,10 @@ type groupPut struct {
 	probed time.Time // when the probe began that it has not answered; zero: there is none
 }
 
+// has reports whether the drive has the first copy of a blob.
 func (p *driveState) has(o blobID) bool {
-	_, ok := p.blobs[o]
-	return ok
+	b, ok := p.blobs[o]
+	return ok && b.copies != onlySecond
 }
 
 // sizeOf returns the total bytes of some of the drive's blobs.

@@ -36,23 +36,24 @@ type driveUpload struct {
 }
 
 func (s *Shipper) newFanoutWriter(ctx context.Context, m *writtenCheckpoint) *fanoutWriter {
-	ctx = drive.Essential(ctx)
 	m.errs = make([]error, len(m.drives))
 	f := &fanoutWriter{writtenCheckpoint: m, timeout: s.o.StragglerTimeout, began: time.Now()}
 	ctx, f.cancel = context.WithCancel(ctx)
 	for _, d := range m.drives {
+		second := s.beginSecondCopy(ctx, d, m.blobID)
 		d = s.budget.downloads.meter(d.Info().ID, 0, d)[0]
 		up := &driveUpload{blocks: make(chan []byte, uploadQueueBlocks), ended: make(chan struct{})}
 		f.uploads, m.ended = append(f.uploads, up), append(m.ended, up.ended)
 		s.jobs.Go(func() {
 			defer close(up.ended)
-			up.err = up.run(ctx, d, m.blobID, m.stamp, s.o.StoreKey)
+			defer second.abort()
+			up.err = up.run(drive.Essential(ctx), d, m.blobID, m.stamp, s.o.StoreKey, second)
 		})
 	}
 	return f
 }
 
-func (up *driveUpload) run(ctx context.Context, d drive.Drive, o blobID, stamp clock.Stamp, key []byte) error {
+func (up *driveUpload) run(ctx context.Context, d drive.Drive, o blobID, stamp clock.Stamp, key []byte, second *secondUpload) error {
 	// If nothing was committed since the last checkpoint, that has the same name, and may be all that the drive has.
 	state, err := examineBlob(ctx, d, o, stamp, key)
 	if err != nil {
@@ -66,13 +67,17 @@ func (up *driveUpload) run(ctx context.Context, d drive.Drive, o blobID, stamp c
 		return err
 	}
 	defer w.Abort()
-	if err := up.consume(ctx, d, w); err != nil {
+	if err := up.consume(ctx, d, io.MultiWriter(w, second)); err != nil {
 		return err
 	}
 	if err := w.Commit(ctx); err != nil {
 		return err
 	}
-	return verifyBlob(ctx, d, o, key)
+	if err := verifyBlob(ctx, d, o, key); err != nil {
+		return err
+	}
+	second.commit()
+	return nil
 }
 
 // consume writes all blocks to w.

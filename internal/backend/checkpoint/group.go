@@ -64,7 +64,8 @@ func (s *Shipper) isLarge(run batchRun) bool {
 
 // mergePending joins the pending batches with the newest groups: with tiny ones that are no larger, and with all once
 // they make a full group. However slowly batches arrive, groups stay few and the write amplification logarithmic. A
-// batch that is not shipped in a tiny group is written at most twice. REQUIRES logMu.
+// batch that is not shipped in a tiny group is written at most twice. A tiny routine group is always joined with the next batches,
+// and routine batches only with that, so an idle store has one such group, which needs no second copy. REQUIRES logMu.
 func (s *Shipper) mergePending() (run batchRun, merged int) {
 	if s.isLarge(s.pending) {
 		return s.pending, 0
@@ -74,19 +75,20 @@ func (s *Shipper) mergePending() (run batchRun, merged int) {
 		all += g.size
 	}
 	for ; merged < len(s.mergeable); merged++ {
-		n := s.mergeable[len(s.mergeable)-1-merged].size
-		if all < s.o.GroupBytes && (n > total || total+n > s.o.GroupBytes/tinyGroupDivisor) {
+		g := &s.mergeable[len(s.mergeable)-1-merged]
+		worthIt := g.routine || g.size <= total && !s.pending.routine
+		if all < s.o.GroupBytes && (!worthIt || total+g.size > s.o.GroupBytes/tinyGroupDivisor) {
 			break
 		}
-		total += n
+		total += g.size
 	}
 	if merged == 0 {
 		return s.pending, 0
 	}
 	parts := append(s.mergeable[len(s.mergeable)-merged:len(s.mergeable):len(s.mergeable)], s.pending)
-	run = batchRun{first: parts[0].first, last: s.pending.last, stamp: s.pending.stamp, size: total}
+	run = batchRun{first: parts[0].first, last: s.pending.last, stamp: s.pending.stamp, size: total, routine: true}
 	for _, p := range parts {
-		run.batches = append(run.batches, p.batches...)
+		run.batches, run.routine = append(run.batches, p.batches...), run.routine && p.routine
 	}
 	return run, merged
 }
@@ -97,7 +99,7 @@ func (s *Shipper) appendGroup(id blobID, run batchRun, merged int, blob []byte) 
 	for _, g := range s.groups[n:] {
 		s.groupBytes -= g.size
 	}
-	s.groups = append(s.groups[:n], storedGroup{id, size, run.stamp, s.pending.since})
+	s.groups = append(s.groups[:n], storedGroup{id, size, run.stamp, s.pending.since, run.routine})
 	s.cache[id] = blob
 	s.mergeable = append(s.mergeable[:len(s.mergeable)-merged], run)
 	s.groupBytes += size

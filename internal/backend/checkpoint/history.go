@@ -28,7 +28,7 @@ func History(ctx context.Context, d drive.Drive, storeKey []byte) ([]Span, error
 	}
 	var spans []Span
 	for _, id := range c.checkpoints() {
-		b, err := openBlob(ctx, d, id, storeKey)
+		b, err := openBlob(ctx, c.locations[id][0], id, storeKey)
 		if fsapi.KindOf(err) == fsapi.Corrupt {
 			continue
 		}
@@ -43,7 +43,7 @@ func History(ctx context.Context, d drive.Drive, storeKey []byte) ([]Span, error
 		s := Span{Epoch: id.epoch, From: b.stamp, To: b.stamp, FromSeq: id.last, Seq: id.last, Bytes: c.sizes[id]}
 		chain, _ := chainFrom(id.last, c.groupsOf(id.epoch))
 		for _, g := range chain {
-			r, err := openBlob(ctx, d, g, storeKey)
+			r, err := openBlob(ctx, c.locations[g][0], g, storeKey)
 			if fsapi.KindOf(err) == fsapi.Corrupt {
 				break
 			}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/core/ditto"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -119,7 +120,7 @@ func TestChangesPassACheckpointOnItsWay(t *testing.T) {
 			t.Errorf("the bucket restores %+v, %v; want batch %d from a checkpoint before %d", r, err, w.e.LastSeq(), base)
 		}
 		later(time.Hour)
-		if list := slow.names(prefixCheckpoint); len(list) != 1 || list[0] != w.drives[1].names(prefixCheckpoint)[0] {
+		if list := slow.names(prefixCheckpoint); len(list) != 2 || list[0] != w.drives[1].names(prefixCheckpoint)[0] || list[1] != list[0]+ditto.Suffix {
 			t.Errorf("the bucket has the checkpoints %q", list)
 		}
 	})
@@ -190,14 +191,14 @@ func TestTrickleToBucket(t *testing.T) {
 			w.commit()
 			later(11 * time.Second)
 		}
-		if n := bucket.count(); bucket.ops["commit"] != mergedPerDelete || n != 3*mergedPerDelete { // create, write and commit
+		if n := bucket.count(); bucket.ops["commit"] != 2*mergedPerDelete || n != 2*3*mergedPerDelete { // create, write and commit of each copy
 			t.Errorf("the calls are %v", bucket.ops)
 		}
 		for range 10 * mergedPerDelete {
 			w.commit()
 			later(11 * time.Second)
 		}
-		if n := len(bucket.names(prefixGroup)); n > 2*mergedPerDelete {
+		if n := len(bucket.names(prefixGroup)); n > 2*2*mergedPerDelete {
 			t.Errorf("%d groups", n)
 		}
 		w.check(w.drives[:1], w.last())

@@ -24,15 +24,21 @@ type catalog struct {
 	errs         []error
 }
 
+func newCatalog() *catalog {
+	return &catalog{locations: map[blobID][]drive.Drive{}, sizes: map[blobID]int64{}}
+}
+
+func (c *catalog) add(id blobID, size int64, on drive.Drive) {
+	c.locations[id] = append(c.locations[id], on)
+	c.sizes[id] = max(c.sizes[id], size) // a shorter copy is truncated
+	c.highestEpoch = max(c.highestEpoch, id.epoch)
+}
+
 // readCatalog lists drives. Those that cannot be listed are in errs. A blob's locations are sorted by compareReadCost.
 func readCatalog(ctx context.Context, drives []drive.Drive) *catalog {
-	c := &catalog{locations: map[blobID][]drive.Drive{}, sizes: map[blobID]int64{}}
+	c := newCatalog()
 	for _, d := range slices.SortedStableFunc(slices.Values(drives), compareReadCost) {
-		_, mirrors, err := listBlobs(ctx, d, func(id blobID, size int64) {
-			c.locations[id] = append(c.locations[id], d)
-			c.sizes[id] = max(c.sizes[id], size) // a shorter copy is truncated
-			c.highestEpoch = max(c.highestEpoch, id.epoch)
-		})
+		_, mirrors, err := listBlobs(ctx, d, c.add)
 		if mirrors {
 			c.mirrors = append(c.mirrors, d)
 		}

@@ -14,6 +14,7 @@ type storedBlob struct {
 	size    int64
 	stamp   clock.Stamp // of a checkpoint's last batch; 0: not read yet, or before the first
 	damaged bool        // a checkpoint's header is damaged
+	copies  copies
 }
 
 // historyState describes the superseded blobs that a drive keeps.

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -48,6 +49,9 @@ type Options struct {
 	IsFrame func(key []byte) bool
 	// IsMark reports whether a key marks a batch whose state must be restorable, so that no frame of it is omitted. May be nil.
 	IsMark func(key []byte) bool
+	// IsRoutine reports whether a key is bookkeeping that even an idle store changes, and whose newest changes a recovery can do
+	// without. A group of nothing else gets no second copy in a bucket until another follows. May be nil.
+	IsRoutine func(key []byte) bool
 	// PackFrames tries to pack these frames. Run calls it shortly before it writes a group with many, one call at a time,
 	// and does not wait for it beyond GroupAge. May be nil.
 	PackFrames func(context.Context)
@@ -186,9 +190,10 @@ type Shipper struct {
 // storedGroup is a group of the log.
 type storedGroup struct {
 	blobID
-	size  int64
-	stamp clock.Stamp // of its last batch; 0: not known
-	since time.Time   // when the first batch came that no earlier group had; zero: not known
+	size    int64
+	stamp   clock.Stamp // of its last batch; 0: not known
+	since   time.Time   // when the first batch came that no earlier group had; zero: not known
+	routine bool        // as in batchRun
 }
 
 // batchRun is a sequence of consecutive encoded batches.
@@ -199,6 +204,7 @@ type batchRun struct {
 	size        int64       // bytes of batches
 	frames      int64       // bytes of size that are frames (Options.IsFrame)
 	since       time.Time   // when the first batch came
+	routine     bool        // all its keys are (Options.IsRoutine)
 }
 
 // add encodes b and appends it.
@@ -461,8 +467,9 @@ func (s *Shipper) bufferBatch(b kv.Batch) {
 		return
 	}
 	if s.pending.size == 0 {
-		s.pending.first, s.pending.since = b.Seq, time.Now()
+		s.pending.first, s.pending.since, s.pending.routine = b.Seq, time.Now(), s.o.IsRoutine != nil
 	}
+	s.pending.routine = s.pending.routine && !slices.ContainsFunc(b.Ops, func(op kv.Op) bool { return !s.o.IsRoutine(op.Key) })
 	s.pending.add(b)
 	s.pending.frames += s.o.frameBytes(b.Ops...)
 	s.pending.last, s.pending.stamp = b.Seq, b.Stamp

@@ -138,7 +138,7 @@ func (j *catchUpPass) dropHistory(ctx context.Context) error {
 		if len(j.supersededBlobs(c)) == 0 {
 			return nil
 		}
-		switch err := j.verify(ctx, j.p.d, c); {
+		switch err := j.verify(ctx, j.p.holder(c), c); {
 		case err == nil:
 			return j.deleteBlobs(ctx, j.supersededBlobs(c))
 		case !errors.Is(err, fsapi.Corrupt):

@@ -22,8 +22,9 @@ type Status struct {
 	Err                  error  // the last error of shipping; nil if healthy
 	Drives               []DriveStatus
 
-	log      []storedGroup            // the checkpoint and its groups
-	keyrings map[fsapi.DriveID]string // as written last; "" if unknown
+	log      []storedGroup                   // the checkpoint and its groups
+	keyrings map[fsapi.DriveID]string        // as written last; "" if unknown
+	twice    map[fsapi.DriveID][]storedGroup // the blobs of log that have a second copy there
 }
 
 // DriveStatus reports how current one drive's copy is.
@@ -86,11 +87,14 @@ func (s *Shipper) publish() {
 		st.HasBase, st.CheckpointSeq, st.Seq = true, s.base.last, s.lastShipped()
 		st.log = append([]storedGroup{{blobID: *s.base, size: s.baseBytes}}, s.groups...)
 	}
-	st.keyrings = map[fsapi.DriveID]string{}
+	st.keyrings, st.twice = map[fsapi.DriveID]string{}, map[fsapi.DriveID][]storedGroup{}
 	for _, p := range s.drives.sorted() {
 		s.updateProgress(p)
 		st.keyrings[p.d.Info().ID] = p.keyring
 		in := p.d.Info()
+		if isBucket(p.d) && p.listed {
+			st.twice[in.ID] = slices.DeleteFunc(slices.Clone(st.log), func(o storedGroup) bool { return p.blobs[o.blobID].copies != bothCopies })
+		}
 		d := DriveStatus{
 			ID: in.ID, Name: in.Name, Seq: p.seq, Behind: p.err != nil || !p.hasUpTo(s.epoch, 0) || s.o.Keyring != nil && p.keyring == "", Err: p.err,
 			HistoryBytes: p.history.bytes, HistoryLimit: s.budget.historyLimit(p, s.baseBytes), lagSince: p.lagSince, busySince: p.busySince,

@@ -32,13 +32,29 @@ func (st Status) SeqOn(id fsapi.DriveID) kv.Seq {
 	return 0
 }
 
+// BytesOn returns the size of the log on a drive, with its second copies.
+func (st Status) BytesOn(id fsapi.DriveID) int64 {
+	bytes := st.CheckpointBytes + st.BytesSinceCheckpoint
+	for _, o := range st.twice[id] {
+		bytes += o.size
+	}
+	return bytes
+}
+
 // verifyAttempts bounds the retries after a missing blob, which a Shipper may just have replaced.
 const verifyAttempts = 3
 
 func verifyChain(ctx context.Context, d drive.Drive, storeKey []byte, shipped Status, deep bool) error {
-	c := readCatalog(ctx, []drive.Drive{d})
-	if len(c.errs) > 0 {
-		return c.errs[0]
+	c, seconds := newCatalog(), map[blobID]int64{}
+	_, err := listBlobs(ctx, d, func(o blobID, size int64, on drive.Drive) {
+		if isSecondCopy(on) {
+			seconds[o] = size
+		} else {
+			c.add(o, size, on)
+		}
+	})
+	if err != nil {
+		return fsapi.Wrap(fsapi.KindOf(err), err, "list drive "+d.Info().Name)
 	}
 	var blobs []blobID
 	var end kv.Seq
@@ -55,12 +71,23 @@ func verifyChain(ctx context.Context, d drive.Drive, storeKey []byte, shipped St
 			return fsapi.Errorf(fsapi.Corrupt, "drive %s: %s has %d bytes instead of %d", d.Info().Name, o.name(), size, o.size)
 		}
 	}
+	twice := shipped.twice[d.Info().ID]
+	for _, o := range twice {
+		if seconds[o.blobID] < o.size {
+			return fsapi.Errorf(fsapi.NotExist, "the second copy of %s is missing or cut short", o.name())
+		}
+	}
 	if !deep {
 		return nil
 	}
 	for _, o := range blobs {
 		if err := verifyBlob(ctx, d, o, storeKey); err != nil {
 			return err
+		}
+	}
+	for _, o := range twice {
+		if err := verifyBlob(ctx, secondCopy{d}, o.blobID, storeKey); err != nil {
+			return fsapi.Wrap(fsapi.KindOf(err), err, "second copy")
 		}
 	}
 	return nil

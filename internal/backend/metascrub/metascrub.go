@@ -140,7 +140,7 @@ func (s *Scrubber) scrubCopies(ctx context.Context, sc Scope, unchecked *[]error
 		if d.Info().Spindown && !sc.Wake {
 			continue
 		}
-		deep := sc.Deep && (sc.MayRead == nil || sc.MayRead(d.Info(), shipped.CheckpointBytes+shipped.BytesSinceCheckpoint))
+		deep := sc.Deep && (sc.MayRead == nil || sc.MayRead(d.Info(), shipped.BytesOn(d.Info().ID)))
 		if err := s.verify(ctx, d, deep); fsapi.FailureOf(err) == fsapi.FailureCorrupt {
 			damaged, found = append(damaged, d), append(found, Finding{Drive: d.Info().Name, Err: err})
 		} else {

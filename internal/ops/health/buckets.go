@@ -33,8 +33,8 @@ func (n *Status) addBuckets(ctx context.Context, out *api.Status) {
 	}
 	copies := n.Checker.Backups.Status()
 	for _, where := range c.Backup.To {
-		if drives.IsURL(where) { // it has a copy, even if it has not been listed since the start
-			places = append(places, place{bucketOf(where), "", copies.CheckpointBytes + copies.BytesSinceCheckpoint, true})
+		if drives.IsURL(where) { // it has two copies, even if it has not been listed since the start
+			places = append(places, place{bucketOf(where), "", 2 * (copies.CheckpointBytes + copies.BytesSinceCheckpoint), true})
 		}
 	}
 	for _, o := range out.Overhead {

@@ -189,7 +189,7 @@ func (n *Status) overhead(journal int64) []api.Overhead {
 	st := n.Checker.Backups.Status()
 	for _, d := range st.Drives {
 		list = append(list,
-			api.Overhead{Kind: api.OverheadCopy, Drive: d.Name, Bytes: st.CheckpointBytes + st.BytesSinceCheckpoint},
+			api.Overhead{Kind: api.OverheadCopy, Drive: d.Name, Bytes: st.BytesOn(d.ID)},
 			backup.History(&st, &d))
 	}
 	return list
