@@ -19,7 +19,7 @@ import (
 )
 
 type drillCmd struct {
-	Without      []string   `help:"What to treat as lost: a drive with its disk, a node, or 'machine' for the server's data directory and own disks. May be given several times." placeholder:"DRIVE|NODE|machine" sep:"none"`
+	Without      []string   `help:"What to treat as lost: a drive with its disk, a node, 'tikv', or 'machine' for the server's data directory and own disks. May be given several times." placeholder:"DRIVE|NODE|machine" sep:"none"`
 	Keep         []string   `help:"A drive to treat as surviving although it would be lost with the others, such as a USB disk. May be given several times." placeholder:"DRIVE" sep:"none"`
 	Alone        bool       `help:"Lose only what is named, and not what shares its disk, failure domain or machine."`
 	All          bool       `help:"Read every file instead of a sample." xor:"amount"`

@@ -46,7 +46,7 @@ const verifyAttempts = 3
 
 func verifyChain(ctx context.Context, d drive.Drive, storeKey []byte, shipped Status, deep bool) error {
 	c, seconds := newCatalog(), map[blobID]int64{}
-	_, err := listBlobs(ctx, d, func(o blobID, size int64, on drive.Drive) {
+	_, _, err := listBlobs(ctx, d, func(o blobID, size int64, on drive.Drive) {
 		if isSecondCopy(on) {
 			seconds[o] = size
 		} else {

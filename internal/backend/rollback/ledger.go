@@ -203,6 +203,12 @@ func (l *Ledger) Admit(ctx context.Context, id fsapi.DriveID, m Mark, forced boo
 	})
 }
 
+// AdmitUnmarked is Admit for a drive that has no generations. It ends the drive's fork point, which a later recovery would
+// otherwise keep, and then take the metadata on the drive for another history.
+func (l *Ledger) AdmitUnmarked(ctx context.Context, id fsapi.DriveID) error {
+	return l.change(ctx, id, func(r *Record) { r.Fork = checkpoint.Position{} })
+}
+
 // Move records that a drive's path was changed during a Hold, so that rolling forward to metadata with the old
 // path keeps the new one. Admit clears the flag.
 func (l *Ledger) Move(ctx context.Context, id fsapi.DriveID) error {

@@ -182,7 +182,9 @@ func (d *Drills) layout() *drill.Layout {
 		if err != nil || !e.Readable {
 			open = nil
 		}
-		stores = append(stores, d.drivePlace(&e.DriveRecord, open))
+		at := d.drivePlace(&e.DriveRecord, open)
+		at.InEngineBucket = drives.InEngineBucket(n.Node.Config.Engine.URL, e.Where)
+		stores = append(stores, at)
 	}
 	for _, where := range n.Node.Config.Backup.To {
 		at := drill.Place{Kind: drill.KindBackup, Name: where}
@@ -259,7 +261,7 @@ func (d *Drills) metadataPlaces(drives []drill.Place) []drill.Place {
 	case e.Bucket():
 		list = append(list, d.locate(drill.KindMetadata, "", e.URL))
 	case e.TiKV():
-		list = append(list, drill.Place{Kind: drill.KindMetadata, Where: e.URL, Remote: "a TiKV cluster"})
+		list = append(list, drill.Place{Kind: drill.KindMetadata, Name: "tikv", Where: e.URL, Remote: "a TiKV cluster"})
 	}
 	return list
 }

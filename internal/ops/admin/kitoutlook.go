@@ -69,7 +69,7 @@ func (h *Kits) outlook(ctx context.Context, holders []fsapi.DriveID) (text strin
 	for i := range list {
 		if d := &list[i]; offMachine(d) && places[d.ID].Available {
 			surviving[d.ID], names = true, append(names, d.Name)
-			hasMetadata = hasMetadata || !engine.Shared() && slices.Contains(holders, d.ID)
+			hasMetadata = hasMetadata || slices.Contains(holders, d.ID)
 		}
 	}
 	when := "If this machine and its disks are gone, "

@@ -109,11 +109,7 @@ func (h *Metadata) flushGroup(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(ctx, pointTimeout)
 	defer cancel()
 	_ = h.upkeep.Points.Advance(limited) // nothing is less durable without it, and status tells the point's time
-	err = h.backups.Flush(ctx)
-	if ctx.Err() == nil && h.backups.Copied() {
-		err = nil // 'strake status' names the drives that lack it
-	}
-	return err
+	return h.backups.FlushAny(ctx)
 }
 
 func (h *Metadata) wal(ctx context.Context, _ api.Empty) (api.Wal, error) {

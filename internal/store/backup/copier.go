@@ -3,9 +3,10 @@ package backup
 import (
 	"context"
 	"errors"
-	"sync"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/checkpoint"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
@@ -31,54 +32,66 @@ func (c noCopies) Status() checkpoint.Status      { return c.status() }
 func (noCopies) RequestNewEpoch(string)           {}
 func (noCopies) Close()                           {}
 
-// sharedCopies is the copier of a store whose metadata is in a bucket or in TiKV. The engine does the
-// work, has only one history, and is closed with the store.
-type sharedCopies struct{ engine datadir.SharedEngine }
+// sharedCopies is the copier of a store whose metadata is in a bucket or in TiKV. The engine keeps the first copy, and is closed
+// with the store. The shipper is used only while there is a drive or backup place for a further one, so a store that has only its
+// bucket pays nothing for it.
+type sharedCopies struct {
+	engine    datadir.SharedEngine
+	shipper   *checkpoint.Shipper
+	hasPlaces func() bool
+	clock     clock.Clock
+}
 
-func (sharedCopies) Run(ctx context.Context) error {
-	<-ctx.Done()
+// placesPoll is how often sharedCopies looks whether the first place has come, or the last has gone.
+const placesPoll = 2 * time.Second
+
+func (s *sharedCopies) Run(ctx context.Context) error {
+	for s.awaitPlaces(ctx, true) {
+		shipping, stop := context.WithCancel(ctx)
+		ended := make(chan error, 1)
+		go func() { ended <- s.shipper.Run(shipping) }()
+		s.awaitPlaces(ctx, false)
+		stop()
+		if err := <-ended; err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
-func (s sharedCopies) Flush(ctx context.Context) error      { return s.engine.Sync(ctx) }
-func (s sharedCopies) ReplaceLog(ctx context.Context) error { return s.engine.Checkpoint(ctx) }
-func (sharedCopies) RequestNewEpoch(string)                 {}
-func (sharedCopies) Close()                                 {}
-
-func (s sharedCopies) Status() checkpoint.Status {
-	return checkpoint.Status{Seq: s.engine.DurableSeq(), HasBase: true, Err: s.engine.Outage()}
+// awaitPlaces waits until hasPlaces returns want. It returns false if ctx has ended.
+func (s *sharedCopies) awaitPlaces(ctx context.Context, want bool) bool {
+	for ctx.Err() == nil && s.hasPlaces() != want {
+		_ = clock.Sleep(ctx, clock.Aligned(s.clock), placesPoll)
+	}
+	return ctx.Err() == nil
 }
 
-// bucketAndPlaces is the copier of a shared engine that has backup places as well.
-type bucketAndPlaces struct {
-	bucket sharedCopies
-	places *checkpoint.Shipper
+// Flush leaves the places alone if the engine fails: another server may have taken over, and they take only durable batches.
+func (s *sharedCopies) Flush(ctx context.Context) error {
+	if err := s.engine.Sync(ctx); err != nil || !s.hasPlaces() {
+		return err
+	}
+	return s.shipper.Flush(ctx)
 }
 
-func (b *bucketAndPlaces) Run(ctx context.Context) error {
-	var both sync.WaitGroup
-	var errs [2]error
-	both.Go(func() { errs[0] = b.bucket.Run(ctx) })
-	both.Go(func() { errs[1] = b.places.Run(ctx) })
-	both.Wait()
-	return errors.Join(errs[:]...)
+func (s *sharedCopies) ReplaceLog(ctx context.Context) error {
+	if err := s.engine.Checkpoint(ctx); err != nil || !s.hasPlaces() {
+		return err
+	}
+	return s.shipper.ReplaceLog(ctx)
 }
 
-func (b *bucketAndPlaces) Flush(ctx context.Context) error {
-	return errors.Join(b.bucket.Flush(ctx), b.places.Flush(ctx))
-}
+func (s *sharedCopies) RequestNewEpoch(why string) { s.shipper.RequestNewEpoch(why) }
 
-func (b *bucketAndPlaces) ReplaceLog(ctx context.Context) error {
-	return errors.Join(b.bucket.ReplaceLog(ctx), b.places.ReplaceLog(ctx))
-}
+func (s *sharedCopies) Close() { s.shipper.Close() }
 
-func (b *bucketAndPlaces) RequestNewEpoch(why string) { b.places.RequestNewEpoch(why) }
-
-func (b *bucketAndPlaces) Close() { b.places.Close() }
-
-// Status is that of the places, with the bucket's error.
-func (b *bucketAndPlaces) Status() checkpoint.Status {
-	st := b.places.Status()
-	st.Err = errors.Join(b.bucket.Status().Err, st.Err)
+// Status is that of the places, or of the engine if there are none. It includes the engine's error.
+func (s *sharedCopies) Status() checkpoint.Status {
+	if !s.hasPlaces() {
+		return checkpoint.Status{Seq: s.engine.DurableSeq(), HasBase: true, Err: s.engine.Outage()}
+	}
+	st := s.shipper.Status()
+	st.Err = errors.Join(s.engine.Outage(), st.Err)
 	return st
 }

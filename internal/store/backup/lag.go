@@ -24,12 +24,15 @@ func (b *Manager) Update(ctx context.Context) error {
 }
 
 // Lacks returns the reason if a drive takes a copy of the metadata, and is not known to have batch seq. It has the kind
-// fsapi.NoSpace if the copy does not fit. Before Start, and with a shared engine, no drive takes one.
+// fsapi.NoSpace if the copy does not fit. Before Start, no drive takes one.
 func (b *Manager) Lacks(id fsapi.DriveID, seq uint64) error {
-	if _, onDrives := b.copies.(*checkpoint.Shipper); !onDrives {
+	if b.shipper() == nil {
 		return nil
 	}
 	st := b.Status()
+	if b.o.Shared != nil { // that the engine's bucket is full does not mean that the drive is
+		st.Err = nil
+	}
 	behind := fsapi.Errorf(fsapi.Busy, "its copy of the metadata is behind")
 	if i := slices.IndexFunc(st.Drives, func(d checkpoint.DriveStatus) bool { return d.ID == id }); i >= 0 {
 		if d := &st.Drives[i]; d.Behind || uint64(d.Seq) < seq {

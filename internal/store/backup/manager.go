@@ -3,6 +3,7 @@ package backup
 import (
 	"bytes"
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -39,8 +40,8 @@ type Options struct {
 	Points func(tier string) []meta.CompletePoint
 }
 
-// Manager keeps the copies of the metadata and the keyring up to date: on the drives, or in the
-// shared engine, and in the places of backup.to. Safe for concurrent use once started.
+// Manager keeps the copies of the metadata and the keyring up to date: on the drives, in the places of
+// backup.to, and in a shared engine. Safe for concurrent use once started.
 type Manager struct {
 	o         Options
 	copies    copier // nil before Start
@@ -77,8 +78,6 @@ func (b *Manager) newCopier(restored bool) (copier, error) {
 		return noCopies{func() checkpoint.Status { return checkpoint.Status{Seq: b.o.Engine.LastSeq(), HasBase: true} }}, nil
 	case b.o.Drives.Guard.Hold() != nil:
 		return noCopies{func() checkpoint.Status { return checkpoint.Status{} }}, nil
-	case b.o.Shared != nil && len(b.o.Node.Config.Backup.To) == 0:
-		return sharedCopies{b.o.Shared}, nil
 	}
 	o := b.shipperOptions(b.Places)
 	o.Consumed = func(seq kv.Seq) { b.o.Engine.Abridge(seq, meta.IsChangesKey) } // the change feed reads no more than that
@@ -86,13 +85,29 @@ func (b *Manager) newCopier(restored bool) (copier, error) {
 	if err != nil {
 		return nil, err
 	}
-	if b.o.Shared != nil {
-		return &bucketAndPlaces{sharedCopies{b.o.Shared}, s}, nil
-	}
 	if restored {
 		s.RequestNewEpoch("the metadata was restored")
 	}
+	if b.o.Shared != nil {
+		return &sharedCopies{engine: b.o.Shared, shipper: s, hasPlaces: b.hasPlaces, clock: b.o.Node.Clock}, nil
+	}
 	return s, nil
+}
+
+// hasPlaces reports whether a backup place is configured, or an open drive takes a copy. It does no I/O.
+func (b *Manager) hasPlaces() bool {
+	return len(b.o.Node.Config.Backup.To) > 0 || len(b.o.Drives.BackupDrives()) > 0
+}
+
+// shipper returns what writes the copies on drives and backup places. It is nil before Start, and in a read-only store.
+func (b *Manager) shipper() *checkpoint.Shipper {
+	switch c := b.copies.(type) {
+	case *checkpoint.Shipper:
+		return c
+	case *sharedCopies:
+		return c.shipper
+	}
+	return nil
 }
 
 // Started reports whether Start has succeeded.
@@ -110,17 +125,28 @@ func (b *Manager) ReleasePins(ctx context.Context) error {
 	if err := drives.ReleaseUnwrittenPins(ctx, b.o.Meta); err != nil {
 		return err
 	}
-	switch c := b.copies.(type) {
-	case *checkpoint.Shipper:
-		return c.ReleasePins(ctx)
-	case *bucketAndPlaces:
-		return c.places.ReleasePins(ctx)
+	if s := b.shipper(); s != nil {
+		return s.ReleasePins(ctx)
 	}
 	return nil
 }
 
 // Flush brings every copy up to date.
 func (b *Manager) Flush(ctx context.Context) error { return b.copies.Flush(ctx) }
+
+// FlushAny is like Flush, but succeeds if some place, or a shared engine, has all metadata. Status names the others.
+func (b *Manager) FlushAny(ctx context.Context) error {
+	seq := b.o.Engine.LastSeq()
+	err := b.Flush(ctx)
+	switch {
+	case err == nil || ctx.Err() != nil:
+	case b.o.Shared == nil && drives.Copied(b.Status()):
+		return nil
+	case b.o.Shared != nil && b.o.Shared.DurableSeq() >= seq:
+		return b.o.Shared.Stats().Failure // it may have been fenced
+	}
+	return err
+}
 
 // packTimeout bounds PackJournal.
 const packTimeout = 5 * time.Second
@@ -162,9 +188,6 @@ func (b *Manager) NewEpoch(why string) {
 	}
 }
 
-// Copied reports whether some place has all metadata. Ask after a Flush, whose error may concern other places.
-func (b *Manager) Copied() bool { return drives.Copied(b.Status()) }
-
 // Seq is the newest batch that every drive has; 0 before Start.
 func (b *Manager) Seq() uint64 { return uint64(b.Status().Seq) }
 
@@ -175,16 +198,30 @@ func (b *Manager) Stop(ctx context.Context, flush bool) (err error) {
 		return nil
 	}
 	if flush {
-		err = b.o.Drives.Closing.CopyMeta(ctx, b.copies, b.Places)
+		err = b.flushAtStop(ctx)
 	}
 	b.copies.Close()
 	return err
 }
 
+func (b *Manager) flushAtStop(ctx context.Context) error {
+	c, shared := b.copies.(*sharedCopies)
+	if !shared {
+		return b.o.Drives.Closing.CopyMeta(ctx, b.copies, b.Places)
+	}
+	if err := c.engine.Sync(ctx); err != nil || !b.hasPlaces() {
+		return err
+	}
+	if err := b.o.Drives.Closing.CopyMeta(ctx, c.shipper, b.Places); err != nil { // nothing is lost: the engine has it
+		b.o.Node.Log.Warn("the copies of the metadata on drives and in backups are out of date: the next start updates them", "err", err)
+	}
+	return nil
+}
+
 // Places returns the drives and backup places that take copies of the metadata.
 func (b *Manager) Places() []drive.Drive {
 	list := b.all()
-	if b.o.Shared == nil && !b.o.Follower {
+	if !b.o.Follower {
 		list = append(b.o.Drives.BackupDrives(), list...)
 	}
 	return b.o.Drives.Closing.Responsive(list)
@@ -200,7 +237,7 @@ func (b *Manager) shipperOptions(drives func() []drive.Drive) checkpoint.Options
 	return checkpoint.Options{
 		Epochs: epochs, AbandonedEpoch: b.o.Drives.Guard.PreservedEpoch,
 		Engine: b.o.Engine, Drives: drives, StoreKey: b.o.Node.Keys.StoreKey(), IsCounter: meta.IsCounter, Keyring: b.o.Node.Keys.Bytes,
-		IsFrame: meta.IsJournalKey, PackFrames: b.o.PackJournal,
+		IsFrame: meta.IsJournalKey, IsRoutine: isRoutine, PackFrames: b.o.PackJournal,
 		GroupBytes: int64(c.Group), GroupAge: c.Age, CheckpointBytes: int64(c.Checkpoint),
 		HistoryAge: c.Keep, AbandonedAge: checkpoint.DefaultAbandonedAge, Ages: b.o.Meta.Ages,
 		UnwrittenPins: b.unwrittenPins, IsMark: meta.IsPointMark, Keep: b.keptStates,
@@ -208,6 +245,14 @@ func (b *Manager) shipperOptions(drives func() []drive.Drive) checkpoint.Options
 		Capacity: b.o.Drives.LastCapacity, UnusedByPolicy: b.unusedBucket,
 		JournalBytes: func() int64 { return b.o.Space.JournalBytes(context.Background()) }, Log: b.o.Node.Log, SalvageKeys: b.salvageKeys,
 	}
+}
+
+// routineSettings begin the names of the settings that an idle server writes.
+var routineSettings = []string{"age-clock", "buckets/usage", "drive.generation.", "job/", "jobs/schedule", "scrub/"}
+
+// isRoutine implements checkpoint.Options.IsRoutine.
+func isRoutine(key []byte) bool {
+	return slices.ContainsFunc(routineSettings, func(prefix string) bool { return meta.IsSettingKey(key, prefix) })
 }
 
 // salvageKeys implements checkpoint.Options.SalvageKeys. Opening a copy can take as much time and memory as a

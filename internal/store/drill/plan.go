@@ -27,7 +27,7 @@ const (
 // Place is a storage location that can be lost, with its failure domains.
 type Place struct {
 	Kind  Kind
-	Name  string // of the drive or backup place; for a data directory in a cluster, of its node
+	Name  string // of the drive or backup place, or "tikv"; for a data directory in a cluster, of its node
 	Where string // path or URL
 	// Node is the machine with which the place is lost, or "" if there is none.
 	Node string
@@ -39,6 +39,8 @@ type Place struct {
 	Disk, Domain string
 	// InData says that the place is inside the data directory of Node.
 	InData bool
+	// InEngineBucket says that the place is a drive in the bucket of KindMetadata, and so gets no copy of the metadata.
+	InEngineBucket bool
 	// Drive reads a drive or backup place; nil: it is unreachable now.
 	Drive drive.Drive
 	// Seq is the newest batch in this place's copy of the metadata, according to the server. It is 0 if the
@@ -143,7 +145,7 @@ func (at *Place) sleeps() bool { return at.Drive != nil && at.Drive.Info().Spind
 func (p *plan) judge(at *Place) (lost bool, why string) {
 	kept := at.stores() && slices.Contains(p.loss.Spared, at.Name)
 	switch {
-	case at.stores() && slices.Contains(p.loss.Failed, at.Name), at.Kind == KindData && p.nodes[at.Node]:
+	case (at.stores() || at.Kind == KindMetadata) && slices.Contains(p.loss.Failed, at.Name), at.Kind == KindData && p.nodes[at.Node]:
 		return true, ""
 	case kept:
 	case at.InData && p.dataLost(at.Node):

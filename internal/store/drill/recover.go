@@ -237,10 +237,7 @@ func (r *run) useLiveMetadata(from origin) {
 // copies returns the places whose metadata copies the drill reads. A scheduled drill wakes a disk only if it
 // needs a copy and all surviving places spin down.
 func (r *run) copies() []*Place {
-	all := r.plan.surviving()
-	if r.plan.shared() != nil { // drives get no copies then
-		all = slices.DeleteFunc(all, func(at *Place) bool { return at.Kind != KindBackup })
-	}
+	all := slices.DeleteFunc(r.plan.surviving(), func(at *Place) bool { return at.InEngineBucket })
 	awake := slices.DeleteFunc(slices.Clone(all), (*Place).sleeps)
 	if r.out.Scheduled && (len(awake) > 0 || r.plan.origin() != fromCopies) {
 		return awake

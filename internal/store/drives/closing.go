@@ -115,7 +115,7 @@ func (p *CloseProbe) warnBehind(st checkpoint.Status) {
 		}
 	}
 	for _, rec := range t.records() {
-		if p.t.o.Shared || rec.Spindown || t.GivenUp(rec.Name) { // it holds no metadata backup
+		if t.inEngineBucket(rec.ID) || rec.Spindown || t.GivenUp(rec.Name) { // it holds no metadata backup
 			continue
 		}
 		t.mu.Lock()
@@ -223,7 +223,7 @@ func (p *CloseProbe) probe(ctx context.Context, d drive.Drive) error {
 }
 
 // BackupDrives returns the drives that hold metadata backups. Drives that spin down or are retired
-// are left out unless there is no other.
+// are left out unless there is no other, and those in the engine's own bucket always.
 func (t *Table) BackupDrives() []drive.Drive {
 	all := t.Guard.Claimed()
 	var awake []drive.Drive
@@ -233,7 +233,15 @@ func (t *Table) BackupDrives() []drive.Drive {
 		}
 	}
 	if len(awake) == 0 {
-		return all
+		awake = all
 	}
-	return awake
+	return slices.DeleteFunc(awake, func(d drive.Drive) bool { return t.inEngineBucket(d.Info().ID) })
+}
+
+func (t *Table) inEngineBucket(id fsapi.DriveID) bool {
+	if !t.o.Node.Config.Engine.Bucket() {
+		return false
+	}
+	rec, known := t.Record(id)
+	return !known || InEngineBucket(t.o.Node.Config.Engine.URL, rec.Where)
 }

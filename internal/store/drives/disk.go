@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/store/datadir"
 )
 
 // Two drives on one disk, or in one bucket, are lost together: placement keeps replicas
@@ -43,6 +44,24 @@ func BucketPlace(where string) string {
 	}
 	q := u.Query()
 	return strings.Join([]string{u.Scheme, strings.TrimSuffix(q.Get("endpoint"), "/"), q.Get("account"), u.Host, strings.Trim(u.Path, "/")}, " ")
+}
+
+// InEngineBucket reports whether the drive at where is in the same bucket as the metadata at engineURL, which may be that of any
+// engine. Such a drive gets no copy of the metadata, since that would be lost with the bucket, too.
+func InEngineBucket(engineURL, where string) bool {
+	if engineURL == "" || !IsURL(where) {
+		return false
+	}
+	bucket := func(where string) string {
+		u, err := neturl.Parse(where)
+		if err != nil || u.Scheme == "file" { // nothing tells such a bucket from the prefix in it
+			return BucketPlace(where)
+		}
+		u.Path = ""
+		return BucketPlace(u.String())
+	}
+	first, err := datadir.Below(engineURL, datadir.BucketData)
+	return err == nil && bucket(where) == bucket(first)
 }
 
 // BucketDisk begins the disk name of a bucket drive.

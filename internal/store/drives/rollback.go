@@ -207,12 +207,14 @@ func (g *Guard) admit(ctx context.Context, rec meta.DriveRecord, found identity.
 	free := found == identity.Owner{}
 	if !g.tracks(&rec) { // there is no generation to go by
 		if restored && !takeOver && !free {
-			return g.leaveUntrackedToLiving(ctx, rec, found)
+			if err := g.leaveUntrackedToLiving(ctx, rec, found); err != nil {
+				return err
+			}
 		}
-		if forced || free || known {
-			return nil
+		if !forced && !free && !known {
+			return refuseCopy(rec, found)
 		}
-		return refuseCopy(rec, found)
+		return g.ledger.AdmitUnmarked(ctx, rec.ID)
 	}
 	d, _, err := g.inspect(ctx, rec)
 	if err != nil {

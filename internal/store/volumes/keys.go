@@ -164,10 +164,8 @@ func (vs *Table) expiredVolumes(ctx context.Context) ([]fsapi.VolumeID, error) {
 		return len(ids) > 0
 	})
 	if err == nil && len(ids) > 0 && vs.o.Backups.Started() {
-		err = vs.o.Backups.Flush(ctx) // the backups must no longer contain the volumes
-		if ctx.Err() == nil && vs.o.Backups.Copied() {
-			err = nil // an unreachable drive keeps the keyring that matches its copy
-		}
+		// The backups must no longer contain the volumes. An unreachable drive keeps the keyring that matches its copy.
+		err = vs.o.Backups.FlushAny(ctx)
 	}
 	return slices.Collect(maps.Keys(ids)), err
 }

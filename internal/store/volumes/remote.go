@@ -163,6 +163,9 @@ func (r *RemoteAck) upload(ctx context.Context) error {
 // flushUntilInBucket updates the copies of the metadata. It returns as soon as a bucket has batch seq, because
 // another drive may hang.
 func (r *RemoteAck) flushUntilInBucket(ctx context.Context, seq kv.Seq) error {
+	if r.o.Shared { // the copies on the drives follow at their own pace
+		return r.o.Engine.Sync(ctx)
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	var watcher sync.WaitGroup
 	defer watcher.Wait()

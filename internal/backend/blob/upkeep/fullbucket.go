@@ -12,7 +12,8 @@ import (
 type NeededAfterCrash func(context.Context, []meta.DroppedSegment) (map[fsapi.SegmentID]bool, error)
 
 // deleteQueued deletes the parts of the segments whose drop had to wait for room in the bucket of the metadata, once that is
-// durable. With o.AheadOfJournal it makes the room. REQUIRES gc.mu.
+// durable. With o.AheadOfJournal it makes the room. Drives outside that bucket keep their parts meanwhile, since their copies of
+// the metadata take only durable batches. REQUIRES gc.mu.
 func (gc *collector) deleteQueued(ctx context.Context, o GCOptions, r *CollectReport) error {
 	if len(gc.queued) == 0 {
 		return nil
