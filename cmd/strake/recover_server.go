@@ -107,7 +107,7 @@ func (c *recoverCmd) begin(g *globals, cfg config.Config, v *checkPrinter, vet r
 	}
 	req := recovery.KitRequest{
 		Drives: absolute(c.Drive), Keys: keys, Vet: vet, AcceptLoss: c.AcceptLoss, ServerGone: c.ServerGone, FirstOnly: g.group != nil,
-		Notify: func(text string) { v.emit(recoverEvent{Note: text}, text) },
+		FromDrives: c.FromDrives, Notify: func(text string) { v.emit(recoverEvent{Note: text}, text) },
 	}
 	req.Undoable = func(group uint32) { req.Notify(c.undoAdvice(g, group)) }
 	req.Confirm = func(risks []string) error {

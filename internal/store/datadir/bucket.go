@@ -126,7 +126,8 @@ func refuseDamagedBucket(ctx context.Context, n *Node, hasKeyring bool) error {
 		lost = path.Join(BucketKeys, KeyringObject) + " and its copy"
 	}
 	return fsapi.Errorf(fsapi.Corrupt, "%s holds objects of a store, but has lost %s: put that back from the bucket's old versions, "+
-		"or restore a metadata backup under a new prefix with 'strake meta restore'. For a new store, give an empty prefix", n.Config.Engine.URL, lost)
+		"or restore the metadata from another drive or a backup with 'strake meta restore', under a new prefix. For a new store, give an empty prefix",
+		n.Config.Engine.URL, lost)
 }
 
 // A server that has used the bucket before waits for it at startup.

@@ -35,6 +35,9 @@ type KitRequest struct {
 	// ServerGone means that the user vouches that the old server is off. The recovery then skips the long wait
 	// for a server that is idle on a bucket.
 	ServerGone bool
+	// FromDrives restores a store in a bucket or in TiKV from the copies on its drives, into the data directory. Without it,
+	// that happens only if the engine is provably gone or damaged, and is a risk for Confirm.
+	FromDrives bool
 	// FirstOnly means that the caller restores no further groups, so that Resume does not either.
 	FirstOnly bool
 	// Confirm receives the risks of the recovery, as sentences, before anything is changed. An error aborts it.
@@ -62,6 +65,8 @@ type KitRecovery struct {
 	resumed *resumeRecord // nil unless a start continues the recovery
 	gapPlan Plan          // for a store in a bucket; zero unless its journal has a gap
 	mount   Mount         // of the lost server
+
+	leftEngine string // says why the kit's engine is not used, and what follows; "": it is used, or there is none
 
 	begun    bool // the data directory was changed
 	restored bool // the first group is in it
@@ -102,6 +107,9 @@ func NewKitRecovery(ctx context.Context, cfg config.Config, req KitRequest) (*Ki
 	if err := k.locate(ctx); err != nil {
 		return nil, errors.Join(err, k.finder.close())
 	}
+	if err := k.chooseMetadata(ctx); err != nil {
+		return nil, errors.Join(err, k.finder.close())
+	}
 	return k, nil
 }
 
@@ -135,7 +143,7 @@ func (k *KitRecovery) locate(ctx context.Context) error {
 			return fsapi.Errorf(fsapi.KindOf(err), "--drive %s: %w", where, err)
 		}
 	}
-	if len(k.finder.found) == 0 && k.engine() == nil {
+	if len(k.finder.found) == 0 && (k.engine() == nil || k.req.FromDrives) {
 		return fsapi.Errorf(fsapi.NotExist, "%s. Mount its disks, or name them with --drive. If the keys of a bucket were changed, give them with --access-key",
 			strings.Join(slices.Insert(k.missingKitDrives(), 0, "no drive of the store was found"), "; "))
 	}
@@ -163,10 +171,13 @@ func (k *KitRecovery) Places() []string { return slices.Clone(k.places) }
 
 // Try is a dry run of Restore: it finds the drives and reads their metadata. It returns the time of the last
 // change, or zero if a bucket or TiKV holds the metadata. It changes nothing, so the server may be running. It
-// fails with fsapi.Corrupt if the metadata has a gap.
+// fails with fsapi.Corrupt if the metadata has a gap, or if the bucket or TiKV has lost it.
 func (k *KitRecovery) Try(ctx context.Context) (asOf time.Time, err error) {
 	r := k.newRun(k.cfg, func(api.FsckEvent) error { return nil })
 	defer func() { err = errors.Join(err, r.CloseLayers()) }()
+	if k.leftEngine != "" {
+		k.req.Notify(k.leftEngine)
+	}
 	var recs []meta.DriveRecord
 	if k.engine() != nil {
 		err = k.unlockShared(ctx, r)
@@ -189,6 +200,10 @@ func (k *KitRecovery) Try(ctx context.Context) (asOf time.Time, err error) {
 			"%v. In a recovery the %s. If the server still runs, 'strake fsck --online --repair' repairs this", k.gapPlan.journalGap, goesBack)
 	} else if err == nil && r.gap != nil {
 		err = fsapi.Errorf(fsapi.Corrupt, "%v. %s. If the server still runs, 'strake job start scrub deep' repairs this", r.gap, gapAdvice(r.gap))
+	}
+	if err == nil && k.leftEngine != "" && !k.req.FromDrives {
+		err = fsapi.Errorf(fsapi.Corrupt, "only the drives have the metadata, as of %s. If the server still runs, try 'strake fsck --online --repair'",
+			asOf.Format(time.RFC3339))
 	}
 	return asOf, err
 }
@@ -252,16 +267,22 @@ func (k *KitRecovery) verifyMetadata(ctx context.Context, r *rebuild) ([]meta.Dr
 	})
 }
 
-// unlockShared opens the keyring in the bucket or in TiKV, in memory, and checks a bucket's journal.
-func (k *KitRecovery) unlockShared(ctx context.Context, r *rebuild) error {
+// sharedKeyring reads the wrapped keyring in the configured bucket or TiKV cluster.
+func (r *rebuild) sharedKeyring(ctx context.Context) ([]byte, error) {
 	objects, err := r.SharedPart(ctx, datadir.BucketKeys)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	r.OnClose(objects.Close)
 	data, err := r.KeyringIn(ctx, objects).Load()
+	return data, fsapi.Wrap(fsapi.KindOf(err), err, "read the keyring in "+r.Config.Engine.URL)
+}
+
+// unlockShared opens the keyring in the bucket or in TiKV, in memory, and checks a bucket's journal.
+func (k *KitRecovery) unlockShared(ctx context.Context, r *rebuild) error {
+	data, err := r.sharedKeyring(ctx)
 	if err != nil {
-		return fsapi.Wrap(fsapi.KindOf(err), err, "read the keyring in "+r.Config.Engine.URL)
+		return err
 	}
 	if err := k.parseKeyring(ctx, r, data); err != nil || !r.Config.Engine.Bucket() {
 		return err

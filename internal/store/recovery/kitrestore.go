@@ -252,6 +252,9 @@ func (r *kitRebuild) risks(p *Plan) (list []string) {
 	if p.gap != nil {
 		list = append(list, gapAdvice(p.gap)+".")
 	}
+	if r.leftEngine != "" {
+		list = append(list, r.leftEngine)
+	}
 	if r.kit.Cluster && r.run.Config.Group == 0 {
 		list = append(list, "This store is a cluster, and Strake cannot tell from here whether it still runs. "+
 			"All its voters must be off, and must not start again with their old data directories.")

@@ -176,10 +176,8 @@ func (r *rebuild) compareWithPresent(ctx context.Context, s *staged) error {
 	if err != nil && (s.rollback || len(r.backups) > 0) { // damage is a usual reason for a restore, and must not prevent it
 		s.noteUncompared(err)
 	}
-	if len(r.backups) > 0 {
-		if err := r.openOrigin(ctx, s); err != nil {
-			return err
-		}
+	if err := r.openOrigin(ctx, s); err != nil {
+		return err
 	}
 	if r.present == nil {
 		if err := s.noteMissing(ctx, r.visible); err != nil {
@@ -195,7 +193,7 @@ func (r *rebuild) compareWithPresent(ctx context.Context, s *staged) error {
 		return err
 	}
 	// With the newest state of named drives, the operator has chosen another history, and not an earlier time.
-	if goesBack := s.rollback || len(r.backups) > 0; goesBack && knowsMore {
+	if goesBack := s.rollback || len(r.backups) > 0 || r.origin.keyring != nil; goesBack && knowsMore {
 		if err := r.carry(ctx, s, carrying{selected: isCarried, locations: true}); err != nil {
 			return err
 		}
@@ -328,7 +326,7 @@ func (r *rebuild) openDrives(ctx context.Context, req RestoreRequest) error {
 	case len(req.From) > 0, r.inBucket:
 		return nil
 	case r.Config.Engine.Shared():
-		return fsapi.Errorf(fsapi.Invalid, "a store in a bucket or in TiKV has no older metadata on its drives: name a backup with --from")
+		return fsapi.Errorf(fsapi.Invalid, "for a store in a bucket or in TiKV, name its other drives with --drive, or a backup with --from")
 	case r.refuseMeta() == nil: // there is none, and opening it would make an empty one
 		return r.findDrives(ctx, nil)
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
-// A backup or dump of a store in a bucket is restored to another prefix, or to a data directory. The metadata in the old prefix is
+// A backup, dump or drive of a store in a bucket is restored to another prefix, or to a data directory. The metadata in the old prefix is
 // then the one that is replaced, although it stays as it is.
 
 // homeSetting holds, as JSON, the URL of the bucket to which the last restore has written the metadata; "" for any other engine.

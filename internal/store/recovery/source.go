@@ -14,11 +14,13 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/backend/keyring"
+	"github.com/strakefs/strake/internal/backend/kv/bucket"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/kit"
 	"github.com/strakefs/strake/internal/store/readonly"
@@ -68,6 +70,9 @@ type Source struct {
 	restored readonly.Restored // from the copies on drives
 	damaged  []string          // the copies that the last restore could not use
 	loaded   []io.Closer       // what Meta and Keys need, in the order of opening
+
+	follower  *bucket.Follower // of the engine, while inBucket
+	engineErr error            // why the copies on the drives are read instead of the engine; nil: they are not
 }
 
 // OpenSource finds the drives of a store as a recovery does, and opens the keyring and the metadata of
@@ -163,9 +168,12 @@ func (s *Source) open(ctx context.Context, likely []string) error {
 		more := !s.req.NoSearch && s.finder.follow(ctx, recs, s.Keys.StoreKey(), true)
 		s.finder.announce(s.req.Notify)
 		s.Missing = s.finder.missing(recs)
-		if stale = more && s.outdated(ctx); !stale {
+		if stale = s.leaveDamagedBucket(ctx) || more && s.outdated(ctx); !stale {
 			break
 		}
+	}
+	if s.engineErr != nil {
+		s.req.Notify("the copy of the metadata on the drives is read, which may lack the last changes: " + problem.OneLine(s.engineErr))
 	}
 	s.Drives = readonly.Drives{}
 	for _, d := range s.finder.drives() {

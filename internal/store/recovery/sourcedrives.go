@@ -26,8 +26,7 @@ func (s *Source) locate(ctx context.Context, likely []string) error {
 	f.onlyReads = true
 	switch engine := s.engine; {
 	case strings.HasPrefix(engine.Where, "tikv:") && s.req.History == "":
-		return fsapi.Errorf(fsapi.NotSupported, "the metadata of this store is in TiKV, which only a server can read: "+
-			"name a metadata backup with --history, or use 'strake recover'")
+		s.engineErr = fsapi.Errorf(fsapi.NotSupported, "the metadata of this store is in TiKV, which only a server can read")
 	case engine.Where != "" && !strings.HasPrefix(engine.Where, "tikv:"):
 		first, err := datadir.Below(engine.Where, datadir.BucketData)
 		if err != nil {
@@ -47,7 +46,11 @@ func (s *Source) locate(ctx context.Context, likely []string) error {
 		}
 		named = append([]string{where}, named...) // of two images of a drive, take the one that matches the metadata
 	} else if s.inBucket() { // its first drive may have been removed, so the keyring identifies the store
-		if err := s.load(ctx); err != nil {
+		err := s.load(ctx)
+		if unreadable := isLost(err) || fsapi.FailureOf(err) == fsapi.FailureUnavailable || errors.Is(err, fsapi.Access); unreadable {
+			s.Meta = nil
+			s.engineErr = err // nothing is written, so an outage is reason enough
+		} else if err != nil {
 			return err
 		}
 	}
@@ -77,7 +80,7 @@ func (s *Source) locate(ctx context.Context, likely []string) error {
 			return fsapi.Errorf(fsapi.KindOf(err), "--drive %s: %w%s", where, err, placeAdvice(where, err))
 		}
 	}
-	if f.announce(s.req.Notify); len(f.found) == 0 && s.history == nil && !s.inBucket() {
+	if f.announce(s.req.Notify); len(f.found) == 0 && s.history == nil && s.engine.Where == "" {
 		return fsapi.Errorf(fsapi.NotExist, "no drive of the store was found%s%s", absent, advice)
 	}
 	return nil

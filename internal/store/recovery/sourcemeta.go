@@ -23,14 +23,16 @@ import (
 // This file opens the keyring and the metadata of a Source.
 
 // inBucket reports whether the metadata is read from the bucket engine, and not from copies.
-func (s *Source) inBucket() bool { return s.req.History == "" && s.engine.Where != "" }
+func (s *Source) inBucket() bool {
+	return s.req.History == "" && s.engine.Where != "" && s.engineErr == nil
+}
 
 // copies are the places whose metadata copies are read.
 func (s *Source) copies() []drive.Drive {
 	if s.history != nil {
 		return []drive.Drive{s.history}
 	}
-	return s.finder.drives()
+	return s.finder.outsideEngine(s.engine.Where)
 }
 
 // outdated reports whether the drives may have other metadata than was loaded.
@@ -77,6 +79,10 @@ func (s *Source) unlock(ctx context.Context, data []byte) (err error) {
 func (s *Source) restore(ctx context.Context) (kv.Engine, error) {
 	from := s.copies()
 	newest, err := newestKeyring(ctx, from)
+	if err != nil && s.engineErr != nil {
+		return nil, fsapi.Errorf(fsapi.KindOf(s.engineErr), "%w. No drive that was found has a copy of the metadata: "+
+			"name other drives with --drive, or a metadata backup with --history", s.engineErr)
+	}
 	if err != nil {
 		return nil, fsapi.Errorf(fsapi.NotExist, "the drives that were found have no readable keyring (%s). "+
 			"Name other drives with --drive, or a store that was served with --bucket with --bucket",
@@ -145,7 +151,7 @@ func (s *Source) follow(ctx context.Context) (kv.Engine, error) {
 	if err != nil {
 		return nil, fsapi.Wrap(fsapi.KindOf(err), err, "read the metadata in "+where)
 	}
-	s.loaded = append(s.loaded, e)
+	s.loaded, s.follower = append(s.loaded, e), e
 	if loss := e.Loss(); loss != nil {
 		s.Truncated = loss.Err.Error()
 	}

@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap/zapcore"
 
 	"github.com/strakefs/strake/internal/backend/kv/tikv"
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -223,4 +224,41 @@ func TestTiKVKeepsKeyring(t *testing.T) {
 	n, err = r.open(r.config("a", shared))
 	r.must(err)
 	r.must(n.Close(context.Background()))
+}
+
+// TestTiKVIsLost: the drive has the metadata of both servers, and the one that was taken over writes no more to it.
+func TestTiKVIsLost(t *testing.T) {
+	harness.Slow(t)
+	r, ctx := newTiKVRig(t), t.Context()
+	serve := func(machine, file string) *store.Store {
+		n, err := r.open(r.config(machine, shared))
+		r.must(err)
+		r.must(n.Start(ctx))
+		r.must(r.write(n, file, "from "+machine))
+		r.must(n.Backups.Flush(ctx))
+		return n
+	}
+	first, second := serve("a", "f"), serve("b", "g")
+	if err := first.Backups.Rewrite(ctx, "a copy is damaged"); err == nil {
+		t.Error("the first machine still writes copies")
+	}
+	_ = first.Close(context.Background()) // it says that it was taken over
+	r.must(second.Close(context.Background()))
+
+	cfg := r.config("c", "")
+	r.must(os.RemoveAll(filepath.Join(r.root, "a")))
+	source, err := OpenSource(ctx, SourceRequest{
+		Config: r.config("c", shared), Scratch: t.TempDir(), Notify: func(string) {}, Progress: func(int64) error { return nil },
+	})
+	r.must(err)
+	r.must(source.Close())
+	r.must(Rebuild(ctx, openExisting, cfg, RebuildRequest{From: []string{cfg.Drives[0].Path}, ServerGone: true}, ignoreEvents))
+	n, closeStore, err := openExisting(ctx, cfg, slog.New(slog.DiscardHandler), nil)
+	r.must(err)
+	r.must(n.Meta.View(ctx, 1, func(tx *meta.Tx) error {
+		_, errF := tx.Lookup(fsapi.RootIno, "f")
+		_, errG := tx.Lookup(fsapi.RootIno, "g")
+		return errors.Join(errF, errG)
+	}))
+	r.must(closeStore(ctx))
 }

@@ -90,7 +90,7 @@ func (r *rebuild) abandon(ctx context.Context, s *staged, from []drive.Drive) er
 			rec.Backups = append(rec.Backups, d.Info().Where)
 		}
 	}
-	if r.origin.keyring == nil { // the drives of a store in a bucket have at most the log from before it moved there
+	if r.origin.keyring == nil { // otherwise the bucket has that history, and a drive may have a log from before the store moved there
 		rec.Epoch = r.newestHead(ctx, from).Epoch
 	}
 	if s.gap != nil {
@@ -209,6 +209,9 @@ func (u *undo) load(ctx context.Context, s *staged) error {
 	if u.last.Origin != "" {
 		there, err := u.reopenOrigin(ctx)
 		if err == nil {
+			u.returned = slices.DeleteFunc(u.visible.drives(), func(d drive.Drive) bool { // their copies are of that history
+				return !u.hasReturned(ctx, d) || u.newestHead(ctx, []drive.Drive{d}).Stamp > there.stamp
+			})
 			return u.loadState(ctx, s, there, u.last.Origin)
 		}
 		if u.last.Epoch == 0 {

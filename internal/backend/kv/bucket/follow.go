@@ -78,6 +78,13 @@ func (f *Follower) start(ctx context.Context) error {
 	return err
 }
 
+// CheckTables returns fsapi.Corrupt if both copies of a table are missing, which reads would notice only when they reach it. It
+// lists the tables, and reads none. Not for concurrent use with itself.
+func (f *Follower) CheckTables(ctx context.Context) error {
+	_, err := f.s.checkState(ctx)
+	return err
+}
+
 // removeLeftovers removes an earlier process's files, except for the cache.
 func (f *Follower) removeLeftovers() error {
 	names, err := f.s.opts.FS.ReadDir(f.s.opts.Dir)

@@ -57,7 +57,7 @@ func readOne[T any](ctx context.Context, c *bucketClient, key string, f twin.For
 // errLost is the error for a manifest or table that has no intact copy.
 func (c *bucketClient) errLost(key string, cause error) error {
 	return fsapi.Errorf(fsapi.Corrupt, "%s: %s has no intact copy (%v): put it back from the bucket's old versions, "+
-		"or restore a metadata backup under a new prefix with 'strake meta restore'", c.Info().URL, key, cause)
+		"or restore the metadata from another drive or a backup with 'strake meta restore', under a new prefix", c.Info().URL, key, cause)
 }
 
 // wrapError adds the bucket's URL and key to a non-nil error.

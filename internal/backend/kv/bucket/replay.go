@@ -79,7 +79,8 @@ func (c *bucketClient) scanJournal(ctx context.Context, s *journalScan) error {
 func (c *bucketClient) skipGap(s *journalScan, end uint64, cause string) error {
 	err := fsapi.Errorf(fsapi.Corrupt, "%s: the metadata journal has a gap at %s (%s)", c.Info().URL, journalKey(s.next), cause)
 	if s.onGap == nil {
-		return fsapi.Errorf(fsapi.Corrupt, "%w. Put the object back if the bucket keeps old versions. Otherwise run 'strake fsck --accept-loss' "+
+		return fsapi.Errorf(fsapi.Corrupt, "%w. Put the object back if the bucket keeps old versions. "+
+			"If the store has a drive outside the bucket, 'strake recover' takes the metadata from there. Otherwise run 'strake fsck --accept-loss' "+
 			"with the same bucket and password: it goes on from the state before the gap, and saves later files in /lost+found", err)
 	}
 	s.onGap(s.next, err)
