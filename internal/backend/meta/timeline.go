@@ -41,7 +41,7 @@ type Rewind struct {
 	// Rollback means that the owner has chosen to drop the newer files. They are quarantined, and not put into lost+found.
 	Rollback bool `json:"rollback,omitempty"`
 	// To is the time of the last change that was kept; zero if unknown. RecordRewind sets At, the time of the rewind.
-	// Releases up to 0.24.0 record neither.
+	// Releases up to 0.27.0 record neither.
 	To time.Time `json:"to,omitzero"`
 	At time.Time `json:"at,omitzero"`
 	// Hold means that the owner may return to another history: it begins an UndoHold.
