@@ -25,9 +25,10 @@ const maxStrayDelay = 5 * time.Minute
 
 // requestOutcome is the fault to inject into a bucket request.
 type requestOutcome struct {
-	latency time.Duration
-	err     error
-	applied bool // the request takes effect in spite of err
+	latency  time.Duration
+	transfer func(context.Context) // blocks while the body is sent; may be nil
+	err      error
+	applied  bool // the request takes effect in spite of err
 	// strayDelay is the time after which a change takes effect although it has failed or was abandoned; 0: never.
 	strayDelay time.Duration
 }
@@ -54,6 +55,9 @@ func (c *bucketConn) send(ctx context.Context, r objmem.Request, changes bool, a
 	o := c.outcome(r)
 	if o.latency > 0 {
 		_ = clock.Sleep(ctx, clock.Real, o.latency) // abandoned checks ctx
+	}
+	if o.transfer != nil {
+		o.transfer(ctx)
 	}
 	c.delayIfPaused(r)
 	err := c.abandoned(ctx)

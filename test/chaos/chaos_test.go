@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"bytes"
+	"cmp"
 	"flag"
 	"fmt"
 	"io"
@@ -18,8 +19,8 @@ import (
 )
 
 var (
-	flagSeeds     = flag.String("seeds", "1 3", "the first and last seed of TestSeeds")
-	flagSteps     = flag.Int("steps", 80, "the length of generated scripts")
+	flagSeeds     = flag.String("seeds", "1 3", "the first and last seed of TestSeeds and TestBackupSeeds")
+	flagSteps     = flag.Int("steps", 0, "the length of generated scripts; 0: the usual one")
 	flagScripts   = flag.String("scripts", "testdata/*.chaos", "the scripts of TestScripts")
 	flagSchedules = flag.Uint64("schedules", 1, "how often to run each script, with other IDs and orders of goroutines")
 	flagShrink    = flag.Bool("shrink", false, "shrink failing scripts")
@@ -38,13 +39,17 @@ func TestQuick(t *testing.T) {
 	}
 }
 
-func TestSeeds(t *testing.T) {
+func TestSeeds(t *testing.T) { checkSeeds(t, "", generate, 80) }
+
+func TestBackupSeeds(t *testing.T) { checkSeeds(t, "backup-", generateBackup, 10) }
+
+func checkSeeds(t *testing.T, prefix string, generate func(seed uint64, steps int) script, steps int) {
 	var first, last uint64
 	if _, err := fmt.Sscan(*flagSeeds, &first, &last); err != nil {
 		t.Fatalf("-seeds: %v", err)
 	}
 	for seed := first; seed <= last; seed++ {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { check(t, generate(seed, *flagSteps)) })
+		t.Run(fmt.Sprint(prefix, seed), func(t *testing.T) { check(t, generate(seed, cmp.Or(*flagSteps, steps))) })
 	}
 }
 

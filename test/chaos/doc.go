@@ -35,4 +35,16 @@
 // were deleted after the restore, and copy those that were written since to lost+found. A rollback may be refused only if its
 // mark has expired or precedes another mistake, or if a drive is left out. At the end the store must use all drives again,
 // and store a new file without any error.
+//
+// # Backups
+//
+// A script whose first line has kind=backup checks that each copy is a whole backup at every moment (D34). Its store has a
+// layout that the set-up offers, and lines that are too slow for its clients (writers.go). Upkeep always runs, and the steps
+// (backupscript.go) move data while the clients work. At random instants the run notes what status says, and copies the disks
+// and buckets (instant.go). Afterwards it takes away what a failure would take, and recovers from the rest (aftermath.go).
+//
+// Each file must then have a state that it once had (history.go), no older than status, the last flush and the ack class
+// have promised. All files must be of one moment, so that a database matches its log. The same holds for snapshots. Only
+// before the first upload has ended may a file be unreadable. At the end, each copy must catch up although a file is
+// rewritten faster than the line.
 package chaos

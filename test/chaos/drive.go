@@ -53,6 +53,7 @@ type simDrive struct {
 	where  string
 	id     fsapi.DriveID
 	bucket *objmem.Bucket // nil: a directory
+	line   *line          // that its uploads take; nil: none
 	wiped  bool           // it is offline for good
 
 	delayed   atomic.Int32 // calls for segments that are being delayed
@@ -73,7 +74,7 @@ func (s *sim) newDrive(slot string) *simDrive {
 	if slices.ContainsFunc(s.drives, func(other *simDrive) bool { return other.slot == slot }) {
 		d.name = fmt.Sprint(slot, "-", len(s.drives))
 	}
-	d.where = path.Join(teststore.DrivesDir, d.name)
+	d.where, d.line = path.Join(teststore.DrivesDir, d.name), s.lines[d.tier()]
 	if d.tier() == "cold" {
 		d.where = bucketsURL + d.name
 		d.bucket = objmem.New(objmem.Options{Name: d.name, Whole: 4 * uploadPartBytes * int64(len(s.drives)%2)})
@@ -162,6 +163,9 @@ func (d *simDrive) outcome(p *process, c fault.Call) (o fault.Outcome) {
 func (d *simDrive) connect(p *process) (*provider.Store, error) {
 	conn := &bucketConn{Bucket: d.bucket, proc: p, outcome: func(r objmem.Request) (o requestOutcome) {
 		_, isPart := segmentOf(r.Key)
+		if d.responds() && (r.Op == objmem.Put || r.Op == objmem.Part) {
+			o.transfer = func(ctx context.Context) { d.line.carry(ctx, r.Len) }
+		}
 		switch {
 		case d.fault() == offline:
 			o.err = fsapi.Errorf(fsapi.IO, "the bucket is offline")
@@ -178,6 +182,12 @@ func (s *sim) wrapDrive(p *process, opened drive.Drive) drive.Drive {
 	d := s.driveOf(strings.TrimSuffix(opened.Info().Where, "/"))
 	medium := &driveMedium{Drive: opened, OwnerChecker: opened.(drive.OwnerChecker), sim: d, proc: p}
 	return teststore.WithFaults(medium, func(c fault.Call) fault.Outcome {
+		if d.bucket == nil && c.Op == fault.Write && d.responds() {
+			d.line.carry(context.Background(), c.Len) // like a write to a share, it cannot be interrupted
+		}
+		if s.beforeChange != nil && (c.Op == fault.Commit || c.Op == fault.Delete || c.Op == fault.Replace) {
+			s.beforeChange()
+		}
 		if c.Op == fault.Delete {
 			s.checkDeletion(p, opened.Info(), c.Name)
 		}

@@ -42,6 +42,9 @@ type script struct {
 	steps []step
 }
 
+// isBackup reports whether the script is one for a backupSim, which has operations of its own.
+func (s script) isBackup() bool { return s.store["kind"] == "backup" }
+
 func (s script) String() string {
 	var b strings.Builder
 	fmt.Fprintln(&b, step{"store", s.store})
@@ -65,6 +68,9 @@ func parseScript(text string) (script, error) {
 			return s, fmt.Errorf("line %d: %w", i+1, err)
 		}
 		_, known := operationNamed(words[0])
+		if s.isBackup() {
+			_, known = backupOperationNamed(words[0])
+		}
 		switch {
 		case s.store == nil && words[0] == "store":
 			s.store = a
@@ -87,11 +93,11 @@ func parseArgs(words []string) (args, error) {
 	for _, word := range words {
 		key, value, _ := strings.Cut(word, "=")
 		switch key {
-		case "seed", "kill", "size", "seconds", "warm":
+		case "seed", "kill", "size", "seconds", "warm", "rate", "journal":
 			if _, err := strconv.ParseUint(value, 10, 31); err != nil {
 				return nil, fmt.Errorf("argument %s: %w", key, err)
 			}
-		case "engine", "cipher", "copies", "file", "drive", "kind", "state", "name", "then", "after":
+		case "engine", "cipher", "copies", "file", "drive", "kind", "state", "name", "then", "after", "ack", "clients":
 		default:
 			return nil, fmt.Errorf("unknown argument %q", word)
 		}

@@ -39,9 +39,13 @@ type sim struct {
 
 	// The hardware, which outlives processes.
 	disks      disks
-	drives     []*simDrive // including wiped ones
-	driveAt    sync.Map    // *simDrive by path or URL, for the store's goroutines
-	metaBucket *metaBucket // nil: the metadata is in the data directory
+	drives     []*simDrive      // including wiped ones
+	driveAt    sync.Map         // *simDrive by path or URL, for the store's goroutines
+	metaBucket *metaBucket      // nil: the metadata is in the data directory
+	lines      map[string]*line // to the drives of a tier; none: calls take no time
+	// beforeChange, which may be nil, is called by the store's goroutines before a blob appears on a drive or leaves it.
+	beforeChange func()
+	upkeepRuns   bool // from the start of each server on, and not just in withUpkeep
 
 	proc     *process
 	store    *teststore.Store // nil while no server runs
@@ -71,14 +75,27 @@ func (f *failure) Error() string { return f.op + ": " + f.err.Error() }
 // run executes a script inside a synctest bubble, and returns nil if all checks pass. schedule varies the order of
 // goroutines. The steps and the store's own log go to out.
 func run(ctx context.Context, sc script, schedule uint64, out io.Writer) *failure {
-	s := &sim{
-		ctx: ctx, script: sc, schedule: schedule, rng: newRand(0), log: slog.New(slog.NewTextHandler(out, nil)),
+	s := newSim(ctx, sc, schedule, slog.New(slog.NewTextHandler(out, nil)))
+	defer time.Sleep(time.Hour) // for abandoned calls: a bubble must not end with goroutines in it
+	if sc.isBackup() {
+		return runBackup(s)
+	}
+	return s.end(s.runSteps())
+}
+
+// newSim returns a machine with empty disks.
+func newSim(ctx context.Context, sc script, schedule uint64, log *slog.Logger) *sim {
+	return &sim{
+		ctx: ctx, script: sc, schedule: schedule, rng: newRand(0), log: log,
 		disks:      disks{osfstest.NewMem(osfstest.MemOptions{}), osfstest.NewMem(osfstest.MemOptions{})},
 		watermarks: map[string]upkeep.Watermarks{}, files: map[string][]byte{}, snapshots: map[string][]workload.Tree{},
 		copies: map[string]workload.Tree{}, damaged: map[part][]byte{}, checked: map[fsapi.SegmentID]bool{},
 		operator: operatorState{marks: map[string]mark{}, displaced: map[string]bool{}},
 	}
-	f := s.runSteps()
+}
+
+// end stops the server after a run that has ended with f.
+func (s *sim) end(f *failure) *failure {
 	if s.store != nil {
 		if f != nil {
 			s.explain(f.err)
@@ -87,7 +104,6 @@ func run(ctx context.Context, sc script, schedule uint64, out io.Writer) *failur
 			f = &failure{"stop", err}
 		}
 	}
-	time.Sleep(time.Hour) // for abandoned calls: a bubble must not end with goroutines in it
 	return f
 }
 

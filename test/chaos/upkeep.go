@@ -25,7 +25,13 @@ func (s *sim) withUpkeep(do func()) {
 	wg.Wait()
 }
 
-func (s *sim) upkeepFor(d time.Duration) { s.withUpkeep(func() { s.clock.fastForward(d) }) }
+func (s *sim) upkeepFor(d time.Duration) {
+	if s.upkeepRuns {
+		time.Sleep(d)
+		return
+	}
+	s.withUpkeep(func() { s.clock.fastForward(d) })
+}
 
 func (s *sim) duration() time.Duration {
 	return time.Duration(cmp.Or(s.args.number("seconds"), 300)) * time.Second

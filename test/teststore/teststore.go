@@ -9,6 +9,7 @@ import (
 	"errors"
 	"log/slog"
 	"path"
+	"strings"
 
 	"github.com/strakefs/strake/internal/backend/blob/redundancy"
 	"github.com/strakefs/strake/internal/backend/drive"
@@ -119,7 +120,7 @@ func openLayers(ctx context.Context, n *store.Store, mode datadir.Mode) error {
 	if err := n.OpenMeta(ctx, mode); err != nil {
 		return err
 	}
-	if err := n.OpenData(ctx, mode, noNodes{}); err != nil {
+	if err := n.OpenData(ctx, mode, noNodes{diskOf: n.Machine.DiskOf}); err != nil {
 		return err
 	}
 	if err := n.OpenVolumes(ctx, mode); err != nil || mode == datadir.OpenExisting {
@@ -151,9 +152,28 @@ func (s *Store) Layers() *stack.Layers {
 	return &stack.Layers{Meta: s.Meta, Set: s.Drives.Set, Blob: s.Blob, Upkeep: s.Upkeep, Volume: s.Volume, Local: s.Local}
 }
 
-// noNodes implements drives.Nodes for a single machine.
-type noNodes struct{ drives.Nodes }
+// NASDisk begins a result of datadir.Machine.DiskOf that is in the house, but outside the machine. One that begins with
+// drives.BucketDisk is outside the house.
+const NASDisk = "nas "
 
-func (noNodes) AdminState(*meta.DriveRecord) drive.State                      { return drive.Online }
-func (noNodes) CloneProblems() []problem.Problem                              { return nil }
-func (noNodes) Within(*meta.DriveRecord) (units [redundancy.UnitCount]string) { return units }
+// noNodes implements drives.Nodes for a single machine.
+type noNodes struct {
+	drives.Nodes
+	diskOf func(where string) string
+}
+
+func (noNodes) AdminState(*meta.DriveRecord) drive.State { return drive.Online }
+func (noNodes) CloneProblems() []problem.Problem         { return nil }
+
+// Within stands in for the mount table and the URLs, from which a server learns where its drives are.
+func (n noNodes) Within(rec *meta.DriveRecord) (units [redundancy.UnitCount]string) {
+	switch disk := n.diskOf(rec.Where); {
+	case strings.HasPrefix(disk, drives.BucketDisk):
+		units[redundancy.Machine] = "provider" // on no machine, a file URL would count as in the house
+	case strings.HasPrefix(disk, NASDisk):
+		units[redundancy.Site] = drives.ThisSite
+	default:
+		units[redundancy.Machine] = drives.ThisMachine
+	}
+	return units
+}
