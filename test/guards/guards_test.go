@@ -123,7 +123,7 @@ func guarded(name string, value, off bool) bool {
 `
 
 // instrumented returns the sources with switches, by absolute path.
-func instrumented(t *testing.T) map[string]string {
+func instrumented(t *testing.T, guards map[string][]guard) map[string]string {
 	sources := map[string]string{}
 	for file, list := range guards {
 		path, err := filepath.Abs(filepath.Join(backend, file))
@@ -152,13 +152,16 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func TestListIsCurrent(t *testing.T) { instrumented(t) }
+func TestListIsCurrent(t *testing.T) {
+	instrumented(t, guards)
+	instrumented(t, pointGuards)
+}
 
-func TestEachGuardHasATest(t *testing.T) {
-	harness.NightlyOnly(t)
+// writeOverlay returns a file for the flag -overlay, which gives these guards their switches.
+func writeOverlay(t *testing.T, guards map[string][]guard) string {
 	temp := t.TempDir()
 	overlay := struct{ Replace map[string]string }{map[string]string{}}
-	for path, text := range instrumented(t) {
+	for path, text := range instrumented(t, guards) {
 		overlay.Replace[path] = filepath.Join(temp, fmt.Sprint(len(overlay.Replace), ".go"))
 		must(t, os.WriteFile(overlay.Replace[path], []byte(text), 0o600))
 	}
@@ -166,6 +169,12 @@ func TestEachGuardHasATest(t *testing.T) {
 	must(t, err)
 	overlayFile := filepath.Join(temp, "overlay.json")
 	must(t, os.WriteFile(overlayFile, data, 0o600))
+	return overlayFile
+}
+
+func TestEachGuardHasATest(t *testing.T) {
+	harness.NightlyOnly(t)
+	temp, overlayFile := t.TempDir(), writeOverlay(t, guards)
 	run := func(binary, test, off string) string {
 		cmd := exec.Command(binary, "-test.v", "-test.timeout", "2m", "-test.run", "^"+test+"$")
 		cmd.Env = append(os.Environ(), "GUARD_OFF="+off)
