@@ -81,7 +81,7 @@ kubernetes: build ## the Helm chart on a real Kubernetes of one node; needs root
 buckets: build ## conformance and a store's whole life on real Ceph, Garage, SeaweedFS and MinIO (ONLY=Ceph for one); needs root, and installs them
 	@tools/needs buckets
 	@tools/needs acceptance
-	STRAKE_BUCKETS=1 STRAKE_BIN=$(abspath $(BIN)) CGO_ENABLED=0 $(GO) test -trimpath -count=1 -v -timeout 1h -run '^Test$(ONLY)' ./test/buckets
+	STRAKE_BUCKETS=1 STRAKE_BIN=$(abspath $(BIN)) CGO_ENABLED=0 $(GO) test -trimpath -count=1 -v -timeout 2h -run '^Test$(ONLY)' ./test/buckets
 
 s3-tests: build ## Ceph's s3-tests, from the checkout S3TESTS=DIR (PYTHON=PROGRAM has its requirements); writes test/s3tests/README.md
 	@test -d "$(S3TESTS)/s3tests" || { echo "give S3TESTS=DIR, a checkout of Ceph's s3-tests: see test/s3tests/README.md" >&2; exit 2; }

@@ -43,26 +43,8 @@ func TestOutageOfStore(t *testing.T) {
 func TestOutageOfCluster(t *testing.T) {
 	isolated(t, func() {
 		workThroughOutages(t, func(url, dir string) *machine {
-			var first, m *machine
-			for n := range 3 {
-				m = newMachine(t, bucketKeys...)
-				config := tempFile(t, fmt.Sprintf("[cluster]\nname = \"n%d\"\nlisten = \"127.0.0.1:750%[1]d\"\naddress = \"127.0.0.1:750%[1]d\"\n", n))
-				if n == 0 {
-					first = m
-					m.start("--config", config)
-					m.run("cluster", "init")
-					continue
-				}
-				var invited api.ClusterInvited
-				must(t, json.Unmarshal([]byte(first.run("cluster", "invite", "--json")), &invited))
-				m.run("cluster", "join", "--config", config, invited.Invite)
-				m.start("--config", config)
-			}
-			harness.Until(t, "the cluster has three voters", func() bool {
-				status, _ := first.try("cluster", "status", "--json")
-				var c api.Cluster
-				return json.Unmarshal([]byte(status), &c) == nil && len(slices.DeleteFunc(c.Nodes, func(n api.ClusterNode) bool { return !n.Voter })) == 3
-			})
+			nodes := startCluster(t)
+			first, m := nodes[0], nodes[2]
 			first.run("drive", "add", "cloud", url, "--tier=cold")
 			first.run("policy", "set", "/", "copies=cold:1", "--yes")
 			mount := harness.Start(t, m.command(t.Context(), "mount", dir, "--foreground"))
@@ -70,6 +52,29 @@ func TestOutageOfCluster(t *testing.T) {
 			return m
 		})
 	})
+}
+
+// startCluster returns the nodes of a new cluster, once all three vote.
+func startCluster(t *testing.T) (nodes []*machine) {
+	for n := range 3 {
+		m := newMachine(t, bucketKeys...)
+		config := tempFile(t, fmt.Sprintf("[cluster]\nname = \"n%d\"\nlisten = \"127.0.0.1:750%[1]d\"\naddress = \"127.0.0.1:750%[1]d\"\n", n))
+		if nodes = append(nodes, m); n == 0 {
+			m.start("--config", config)
+			m.run("cluster", "init")
+			continue
+		}
+		var invited api.ClusterInvited
+		must(t, json.Unmarshal([]byte(nodes[0].run("cluster", "invite", "--json")), &invited))
+		m.run("cluster", "join", "--config", config, invited.Invite)
+		m.start("--config", config)
+	}
+	harness.Until(t, "the cluster has three voters", func() bool {
+		status, _ := nodes[0].try("cluster", "status", "--json")
+		var c api.Cluster
+		return json.Unmarshal([]byte(status), &c) == nil && len(slices.DeleteFunc(c.Nodes, func(n api.ClusterNode) bool { return !n.Voter })) == 3
+	})
+	return nodes
 }
 
 // workThroughOutages runs pgbench, Go builds and large copies side by side while MinIO restarts three times, and answers
@@ -131,16 +136,21 @@ func workThroughOutages(t *testing.T, mount func(url, dir string) *machine) {
 	m.run("fsck", "--online", "--deep")
 }
 
-// startPostgres starts a server with pgbench's tables in dir. It returns a function that runs one of its programs.
-func startPostgres(t *testing.T, dir string) func(program string, args ...string) error {
+// postgresCommand returns a command for one of PostgreSQL's programs, for the database in dir.
+func postgresCommand(t *testing.T, dir, program string, args ...string) *exec.Cmd {
 	bins, _ := filepath.Glob("/usr/lib/postgresql/*/bin/pgbench")
 	if len(bins) == 0 {
 		t.Fatal("PostgreSQL is missing: tools/needs acceptance installs it")
 	}
+	cmd := exec.Command("setpriv", append([]string{"--reuid=nobody", "--regid=nogroup", "--clear-groups", filepath.Dir(bins[0]) + "/" + program}, args...)...)
+	cmd.Dir, cmd.Env = "/", []string{"PGDATA=" + dir, "PGHOST=127.0.0.1", "PGDATABASE=postgres", "LC_ALL=C"}
+	return cmd
+}
+
+// startPostgres starts a server with pgbench's tables in dir. It returns a function that runs one of its programs.
+func startPostgres(t *testing.T, dir string) func(program string, args ...string) error {
 	pg := func(program string, args ...string) error {
-		cmd := exec.Command("setpriv", append([]string{"--reuid=nobody", "--regid=nogroup", "--clear-groups", filepath.Dir(bins[0]) + "/" + program}, args...)...)
-		cmd.Dir, cmd.Env = "/", []string{"PGDATA=" + dir, "PGHOST=127.0.0.1", "PGDATABASE=postgres", "LC_ALL=C"}
-		_, err := output(cmd)
+		_, err := output(postgresCommand(t, dir, program, args...))
 		return err
 	}
 	run(t, "install", "-d", "-o", "nobody", "-m", "700", dir)
