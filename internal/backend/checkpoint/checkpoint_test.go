@@ -520,6 +520,31 @@ func TestCrashInNewEpoch(t *testing.T) {
 	}
 }
 
+// A drive that has yet to get the checkpoint of a new epoch must not look as if it had lost it.
+func TestNoGroupBeforeItsCheckpoint(t *testing.T) {
+	w := newWorld(t, 1)
+	s := w.shipper(Options{})
+	w.flushes(s, 1, 10)
+	s.RequestNewEpoch("the test asks for it")
+	w.drives[0].setFail(func(op, name string) error {
+		if op == "read" || op == "stat" || op == "list" || !strings.HasPrefix(name, prefixCheckpoint) {
+			return nil
+		}
+		return errBroken
+	})
+	for range 2 {
+		if w.commits(1); s.Flush(t.Context()) == nil {
+			t.Fatal("a flush has succeeded without a checkpoint")
+		}
+	}
+	w.drives[0].setFail(nil)
+	if r := w.check(w.drives, 10); r.Gap != nil {
+		t.Error(r.Gap)
+	}
+	must(t, s.Flush(t.Context()))
+	w.check(w.drives, w.last())
+}
+
 // A flipped or missing byte is noticed. With another good copy nothing is lost;
 // without, a prefix is restored and what is lost is said.
 func TestDamage(t *testing.T) {

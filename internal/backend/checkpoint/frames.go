@@ -54,7 +54,7 @@ func (s *Shipper) pendingFull() bool {
 // batch beyond GroupAge, however long it takes. REQUIRES logMu.
 func (s *Shipper) groupDue(ctx context.Context, wg *sync.WaitGroup, now time.Time) bool {
 	p := &s.pending
-	if p.size == 0 {
+	if p.size == 0 || s.awaitsBase() {
 		return false
 	}
 	if now.Sub(p.since) >= s.o.GroupAge {

@@ -36,7 +36,7 @@ func (s *Shipper) shipPending(ctx context.Context) error {
 			return err
 		}
 	}
-	if s.pending.size == 0 {
+	if s.pending.size == 0 || s.awaitsBase() {
 		return nil
 	}
 	// Never ship a batch that an engine crash could still lose.
@@ -49,6 +49,12 @@ func (s *Shipper) shipPending(ctx context.Context) error {
 	s.appendGroup(id, run, merged, s.sealGroup(id, run))
 	s.notifyDrives()
 	return nil
+}
+
+// awaitsBase reports whether the pending batches stay in memory until the log has a checkpoint. A drive that got them first
+// would look as if it had lost it, and a recovery from its older log would report a gap. REQUIRES logMu.
+func (s *Shipper) awaitsBase() bool {
+	return s.base == nil && s.checkpointBackoff == 0 && !s.pendingFull()
 }
 
 // Sizes of groups, as parts of Options.GroupBytes.

@@ -171,7 +171,7 @@ func (s *Shipper) nextWakeup() (at time.Time) {
 			at = t
 		}
 	}
-	if s.pending.size > 0 {
+	if s.pending.size > 0 && !s.awaitsBase() {
 		wakeBy(s.groupWakeup())
 	}
 	if retry, ok := s.drives.retryAt(); ok {
