@@ -24,7 +24,8 @@ const lastMoments = 2 * time.Minute
 
 // losesOnlyMoments reports whether status says that only the newest metadata would be lost.
 func losesOnlyMoments(f *api.SurvivalFailure) bool {
-	return f.Verdict.Outcome == api.OutcomePending && f.Unreadable.Segments == 0 && f.Verdict.CompleteAt == nil
+	v := f.Verdict
+	return v.Answer == "only the last moments are lost" && v.CompleteAt == nil && !strings.Contains(v.Why, "no complete state")
 }
 
 func describe(f *api.SurvivalFailure) string {

@@ -34,7 +34,9 @@ type DriveStatus struct {
 	Seq    kv.Seq // it has all batches up to here
 	Behind bool   // it has failed, or is not known to have a log of this epoch and the keyring
 	Err    error  // of the last attempt
-	// Lag is the age of the oldest batch that the drive lacks, if it is written to but does not keep up; otherwise 0.
+	// Lacks is the age of the oldest batch that the drive lacks; 0 if it has all that were shipped.
+	Lacks time.Duration
+	// Lag is Lacks if the drive is written to but does not keep up; otherwise 0.
 	Lag time.Duration
 	// HistoryBytes is the size of its superseded blobs, and HistoryLimit their current limit (0: none), which pinned ones may exceed.
 	HistoryBytes, HistoryLimit int64
@@ -60,8 +62,11 @@ func (s *Shipper) Status() Status {
 	slow := 2 * s.o.StragglerTimeout
 	for i := range st.Drives {
 		d := &st.Drives[i]
-		if lag := time.Since(d.lagSince); !d.lagSince.IsZero() && !d.busySince.IsZero() && lag > s.o.GroupAge+slow && time.Since(d.busySince) > slow {
-			d.Lag = lag
+		if !d.lagSince.IsZero() {
+			d.Lacks = time.Since(d.lagSince)
+		}
+		if !d.busySince.IsZero() && d.Lacks > s.o.GroupAge+slow && time.Since(d.busySince) > slow {
+			d.Lag = d.Lacks
 		}
 	}
 	return st

@@ -235,7 +235,8 @@ func (in *survivalInput) addMetadata(counted kv.Seq) {
 		// After a write has timed out, the drive still has its previous copy.
 		if there && (d.Err == nil || d.Behind && d.Seq > 0 && fsapi.KindOf(d.Err) == fsapi.TimedOut) {
 			d.Seq = max(d.Seq, mirrored[d.ID])
-			s.Metadata = append(s.Metadata, survival.MetadataCopy{Place: at, Current: shipped.HasBase && !d.Behind && d.Seq >= max(durable, counted)})
+			current := shipped.HasBase && !d.Behind && d.Seq >= max(durable, counted)
+			s.Metadata = append(s.Metadata, survival.MetadataCopy{Place: at, Current: current, Lacks: d.Lacks})
 		}
 	}
 }

@@ -48,8 +48,9 @@ type Policy struct {
 // MetadataCopy is a place from which all metadata can be restored.
 type MetadataCopy struct {
 	Place
-	Primary bool // the server works with this one
-	Current bool // it has every durable change
+	Primary bool          // the server works with this one
+	Current bool          // it has every durable change
+	Lacks   time.Duration // the age of the oldest change that it lacks; 0 if that is only seconds
 }
 
 // Failure is the hypothetical loss of one disk, machine, node, rack or site.

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/policy"
@@ -218,6 +219,20 @@ func TestMissingKitHidesNoLoss(t *testing.T) {
 		v := c.v.Verdicts[0]
 		if v.Outcome != api.OutcomeNeedsKit || !strings.Contains(v.Why, "strake kit") || strings.Contains(v.Answer, "lost") != c.lost {
 			t.Errorf("%s: %+v", name, v)
+		}
+	}
+}
+
+// "The last moments" must not stand for minutes.
+func TestLaggingMetadata(t *testing.T) {
+	for lacks, want := range map[time.Duration]string{
+		10 * time.Second: "only the last moments are lost (the newest changes are still being copied)",
+		5 * time.Minute:  "only the newest files are lost (the metadata has been behind since 13:55)",
+	} {
+		s := store(t, "cold:1", "hot/./1", "cold//s3")
+		s.Now, s.Metadata[1].Current, s.Metadata[1].Lacks = time.Date(2027, 1, 31, 14, 0, 0, 0, time.UTC), false, lacks
+		if v := survival.Judge(s).Failures[0].Verdict; v.Answer+" ("+v.Why+")" != want {
+			t.Errorf("%v behind: %+v", lacks, v)
 		}
 	}
 }

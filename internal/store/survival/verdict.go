@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -12,7 +13,10 @@ import (
 const (
 	notKnown      = "the outcome is not known now"
 	needsPassword = "the files come back only with the password"
+	newestFiles   = "only the newest files are lost"
 	lastMoments   = "only the last moments are lost"
+
+	maxMoments = 45 * time.Second // the longest lag of the metadata that lastMoments stands for
 )
 
 // verdict evaluates one failure for the stored data, the metadata and every policy, so that an empty store gets
@@ -53,14 +57,13 @@ func (s *Store) verdict(f *Failure, cost *api.SurvivalFailure) *api.Verdict {
 	case s.Unverified.Segments > 0, s.dependsOnUnknownDisks(f):
 		return set(api.OutcomeUnknown, notKnown, cost.Why)
 	case f.Unreadable.Segments > 0:
-		set(api.OutcomePending, "only the newest files are lost", size(f.Unreadable)+" are still being copied"+s.describePoint(f))
+		set(api.OutcomePending, newestFiles, size(f.Unreadable)+" are still being copied"+s.describePoint(f))
 	case s.losesSynced(f):
 		set(api.OutcomePending, lastMoments, s.reasonPrefix(f)+"the newest names and small writes would be missing: "+s.Unmirrored)
+	case !cost.Survives && s.metadataLag(f) > maxMoments:
+		set(api.OutcomePending, newestFiles, "the metadata has been behind since "+shortTime(s.Now.Add(-s.metadataLag(f)), s.Now)+s.describePoint(f))
 	case !cost.Survives:
-		set(api.OutcomePending, lastMoments, "the newest changes are still being copied")
-		if s.completeAt(f) != nil { // on a slow line the metadata can lag by minutes, too
-			v.Why += s.describePoint(f)
-		}
+		set(api.OutcomePending, lastMoments, "the newest changes are still being copied"+s.describePoint(f))
 	case cost.LosesDataDir && !s.Voters && f.Kind != api.LossDisk:
 		set(api.OutcomeSafe, "nothing is lost", "the recovery kit brings the files back")
 	default:
@@ -76,6 +79,24 @@ func (s *Store) verdict(f *Failure, cost *api.SurvivalFailure) *api.Verdict {
 		addPendingLoss(v, &withKit)
 	}
 	return v
+}
+
+// metadataLag returns how far the newest copy of the metadata that a failure leaves is behind.
+func (s *Store) metadataLag(f *Failure) time.Duration {
+	var lags []time.Duration
+	for _, c := range s.Metadata {
+		switch {
+		case f.takes(c.Place):
+		case c.Current:
+			return 0
+		default:
+			lags = append(lags, c.Lacks)
+		}
+	}
+	if len(lags) == 0 {
+		return 0
+	}
+	return slices.Min(lags)
 }
 
 // losesSynced reports whether a disk failure would lose the next fsync, although the first copy of its data survives one (D34).
