@@ -9,6 +9,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -28,9 +29,10 @@ type driveState struct {
 	upload  <-chan struct{}       // closed when the upload of suspect has ended; nil: there is none
 	keyring string                // the copy on it; "" while not known
 
-	epoch    uint64    // in which seq counts; 0: it must be found out again
-	seq      kv.Seq    // all batches up to it are there
-	lagSince time.Time // when the oldest batch came that it lacks; zero: it lacks none
+	epoch    uint64      // in which seq counts; 0: it must be found out again
+	seq      kv.Seq      // all batches up to it are there
+	lagSince time.Time   // when the oldest batch came that it lacks; zero: it lacks none
+	lacks    clock.Stamp // DriveStatus.Lacks
 	history  historyState
 
 	tried       uint64    // Shipper.version at the start of its last finished pass
@@ -154,6 +156,21 @@ func (s *Shipper) updateProgress(p *driveState) {
 		p.lagSince = time.Time{}
 	} else if p.lagSince.IsZero() {
 		p.lagSince = time.Now()
+	}
+}
+
+// updateLacks follows updateProgress, and sets p.lacks. REQUIRES logMu.
+func (s *Shipper) updateLacks(p *driveState) {
+	switch i := groupAfter(s.groups, p.seq); {
+	case s.base != nil && i < len(s.groups) && p.hasUpTo(s.epoch, s.groups[i].first-1):
+		p.lacks = s.groups[i].oldest
+	case s.base != nil && p.hasUpTo(s.epoch, s.lastShipped()):
+		p.lacks = s.pending.oldest
+	case p.lacks != 0: // it waits for a checkpoint, and has gained nothing since
+	case s.base == nil:
+		p.lacks = s.pending.oldest
+	case p.listed:
+		p.lacks = s.baseStamp
 	}
 }
 

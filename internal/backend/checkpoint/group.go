@@ -105,7 +105,7 @@ func (s *Shipper) appendGroup(id blobID, run batchRun, merged int, blob []byte) 
 	for _, g := range s.groups[n:] {
 		s.groupBytes -= g.size
 	}
-	s.groups = append(s.groups[:n], storedGroup{id, size, run.stamp, s.pending.since, run.routine})
+	s.groups = append(s.groups[:n], storedGroup{id, size, run.stamp, s.pending.since, s.pending.oldest, run.routine})
 	s.cache[id] = blob
 	s.mergeable = append(s.mergeable[:len(s.mergeable)-merged], run)
 	s.groupBytes += size

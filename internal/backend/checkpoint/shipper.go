@@ -193,6 +193,7 @@ type storedGroup struct {
 	size    int64
 	stamp   clock.Stamp // of its last batch; 0: not known
 	since   time.Time   // when the first batch came that no earlier group had; zero: not known
+	oldest  clock.Stamp // of that batch; 0: not known
 	routine bool        // as in batchRun
 }
 
@@ -204,6 +205,7 @@ type batchRun struct {
 	size        int64       // bytes of batches
 	frames      int64       // bytes of size that are frames (Options.IsFrame)
 	since       time.Time   // when the first batch came
+	oldest      clock.Stamp // of first; earlier than since if the shipper has a backlog
 	routine     bool        // all its keys are (Options.IsRoutine)
 }
 
@@ -467,7 +469,7 @@ func (s *Shipper) bufferBatch(b kv.Batch) {
 		return
 	}
 	if s.pending.size == 0 {
-		s.pending.first, s.pending.since, s.pending.routine = b.Seq, time.Now(), s.o.IsRoutine != nil
+		s.pending.first, s.pending.since, s.pending.oldest, s.pending.routine = b.Seq, time.Now(), b.Stamp, s.o.IsRoutine != nil
 	}
 	s.pending.routine = s.pending.routine && !slices.ContainsFunc(b.Ops, func(op kv.Op) bool { return !s.o.IsRoutine(op.Key) })
 	s.pending.add(b)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/kv"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -34,9 +35,9 @@ type DriveStatus struct {
 	Seq    kv.Seq // it has all batches up to here
 	Behind bool   // it has failed, or is not known to have a log of this epoch and the keyring
 	Err    error  // of the last attempt
-	// Lacks is the age of the oldest batch that the drive lacks; 0 if it has all that were shipped.
-	Lacks time.Duration
-	// Lag is Lacks if the drive is written to but does not keep up; otherwise 0.
+	// Lacks is the stamp of the oldest batch that the drive lacks; 0 if there is none, or that is not known.
+	Lacks clock.Stamp
+	// Lag is the age of the oldest batch that the drive lacks, if it is written to but does not keep up; otherwise 0.
 	Lag time.Duration
 	// HistoryBytes is the size of its superseded blobs, and HistoryLimit their current limit (0: none), which pinned ones may exceed.
 	HistoryBytes, HistoryLimit int64
@@ -62,11 +63,8 @@ func (s *Shipper) Status() Status {
 	slow := 2 * s.o.StragglerTimeout
 	for i := range st.Drives {
 		d := &st.Drives[i]
-		if !d.lagSince.IsZero() {
-			d.Lacks = time.Since(d.lagSince)
-		}
-		if !d.busySince.IsZero() && d.Lacks > s.o.GroupAge+slow && time.Since(d.busySince) > slow {
-			d.Lag = d.Lacks
+		if lag := time.Since(d.lagSince); !d.lagSince.IsZero() && !d.busySince.IsZero() && lag > s.o.GroupAge+slow && time.Since(d.busySince) > slow {
+			d.Lag = lag
 		}
 	}
 	return st
@@ -95,6 +93,7 @@ func (s *Shipper) publish() {
 	st.keyrings, st.twice = map[fsapi.DriveID]string{}, map[fsapi.DriveID][]storedGroup{}
 	for _, p := range s.drives.sorted() {
 		s.updateProgress(p)
+		s.updateLacks(p)
 		st.keyrings[p.d.Info().ID] = p.keyring
 		in := p.d.Info()
 		if isBucket(p.d) && p.listed {
@@ -102,7 +101,7 @@ func (s *Shipper) publish() {
 		}
 		d := DriveStatus{
 			ID: in.ID, Name: in.Name, Seq: p.seq, Behind: p.err != nil || !p.hasUpTo(s.epoch, 0) || s.o.Keyring != nil && p.keyring == "", Err: p.err,
-			HistoryBytes: p.history.bytes, HistoryLimit: s.budget.historyLimit(p, s.baseBytes), lagSince: p.lagSince, busySince: p.busySince,
+			HistoryBytes: p.history.bytes, HistoryLimit: s.budget.historyLimit(p, s.baseBytes), Lacks: p.lacks, lagSince: p.lagSince, busySince: p.busySince,
 		}
 		if d.Err == nil && p.full && s.base == nil { // it has nothing to copy, so its passes succeed
 			d.Err = errNoRoomForBase

@@ -235,8 +235,11 @@ func (in *survivalInput) addMetadata(counted kv.Seq) {
 		// After a write has timed out, the drive still has its previous copy.
 		if there && (d.Err == nil || d.Behind && d.Seq > 0 && fsapi.KindOf(d.Err) == fsapi.TimedOut) {
 			d.Seq = max(d.Seq, mirrored[d.ID])
-			current := shipped.HasBase && !d.Behind && d.Seq >= max(durable, counted)
-			s.Metadata = append(s.Metadata, survival.MetadataCopy{Place: at, Current: current, Lacks: d.Lacks})
+			c := survival.MetadataCopy{Place: at, Current: shipped.HasBase && !d.Behind && d.Seq >= max(durable, counted), Lacks: d.Lag}
+			if d.Lacks != 0 {
+				c.Lacks = max(c.Lacks, in.store.Now.Sub(d.Lacks.Time()))
+			}
+			s.Metadata = append(s.Metadata, c)
 		}
 	}
 }
