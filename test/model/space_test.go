@@ -3,10 +3,15 @@
 package model
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"net/http"
+	"slices"
+	"strings"
 	"syscall"
 
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 )
 
@@ -117,7 +122,18 @@ func record(w *world, s step) error {
 			return violated("df", "it showed %d bytes, but recording %d failed: %v", before, i, err)
 		}
 	}
-	return errors.Join(err, removeTree(w, scratchDir), emptyTrash(w, s), collect(w, s), readBack(w))
+	if err := errors.Join(err, removeTree(w, scratchDir), emptyTrash(w, s)); err != nil {
+		return err
+	}
+	// A recovery in a later step would quarantine what is left, and leave no room for the story.
+	w.await("the complete point lets go of the recordings", func() error {
+		r, err := client.Call[api.GCReport](context.Background(), w.front.api, http.MethodPost, "/v1/admin/gc", api.GC{SkipDelay: true, Surplus: true})
+		if err == nil && slices.ContainsFunc(r.SkipReasons, func(why string) bool { return strings.Contains(why, "complete state") }) {
+			err = fmt.Errorf("gc says %q", r.SkipReasons)
+		}
+		return err
+	})
+	return readBack(w)
 }
 
 // available returns the free bytes that df shows for a directory.

@@ -91,12 +91,15 @@ func (gc *collector) dropUnkeptCopies(ctx context.Context, s *fsapi.Segment, kep
 	return nil
 }
 
-// keptBytes returns how many bytes of some condemned segments each tier must keep, and a batch in which all those are dead.
+// keptBytes returns how many bytes of some condemned segments each tier must keep, and a batch in which all those are dead. It
+// leaves out the bytes that would then be quarantined: a tier that gave its point up for them would gain no room.
 func (gc *collector) keptBytes(due []fsapi.Segment) (bytes map[string]int64, deadAt kv.Seq) {
 	bytes = map[string]int64{}
 	for i := range due {
 		for _, tier := range gc.keptForPoints(&due[i]) {
-			bytes[tier] += due[i].Size
+			if !gc.index.kept.Load().has(due[i].ID) {
+				bytes[tier] += due[i].Size
+			}
 			deadAt = max(deadAt, kv.Seq(gc.lag.deathOf(due[i].ID)))
 		}
 	}
@@ -106,14 +109,14 @@ func (gc *collector) keptBytes(due []fsapi.Segment) (bytes map[string]int64, dea
 // releaseFromPoints tries to move the points past segments that are due for deletion. A tier that needs their space gives its
 // point up instead. REQUIRES gc.mu.
 func (gc *collector) releaseFromPoints(ctx context.Context, due []fsapi.Segment, o GCOptions) error {
-	kept, deadAt := gc.keptBytes(due)
-	if len(kept) == 0 {
+	_, deadAt := gc.keptBytes(due)
+	if deadAt == 0 {
 		return nil
 	}
 	if err := gc.hurryPoints(ctx, deadAt); err != nil {
 		return err
 	}
-	kept, _ = gc.keptBytes(due)
+	kept, _ := gc.keptBytes(due)
 	return gc.points.change(ctx, func(tier string, t *tierPoints) error {
 		for full, bytes := range kept {
 			// The point of a hotter tier may rely on this one.
