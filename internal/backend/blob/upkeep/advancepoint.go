@@ -25,8 +25,10 @@ func (a *PointAdvancer) run(ctx context.Context) {
 	var timer roundTimer
 	for lastErr := ""; ; {
 		err := a.points.step(ctx)
-		if err == nil && a.isDue(ctx, &timer) {
-			err = a.Advance(ctx)
+		if err == nil {
+			if due, waited := a.isDue(ctx, &timer); due {
+				err = a.advance(ctx, waited)
+			}
 		}
 		if ctx.Err() == nil {
 			lastErr = a.logIfChanged(lastErr, err, "the complete points cannot be moved; retrying")
@@ -45,11 +47,8 @@ type roundTimer struct {
 }
 
 // isDue reports whether to call Advance: some time after a change, at once for a tier that has just begun to lag, and now and
-// then to bring the times of the points up to date.
-func (a *PointAdvancer) isDue(ctx context.Context, timer *roundTimer) bool {
-	if a.o.MetadataCopies.Epoch() == 0 {
-		return false
-	}
+// then to bring the times of the points up to date. waited is set in the first case.
+func (a *PointAdvancer) isDue(ctx context.Context, timer *roundTimer) (due, waited bool) {
 	now, delay := a.o.Clock.Now(), max(min(a.o.GCEvery, roundDelay), a.o.UploadAge)
 	writes := a.o.Meta.Trackers().FileWrites()
 	var running, waiting, first bool
@@ -68,11 +67,14 @@ func (a *PointAdvancer) isDue(ctx context.Context, timer *roundTimer) bool {
 	if !waiting && !running {
 		timer.quiet = now
 	}
-	if !first && (waiting && isRecent(now, timer.quiet, delay) || !waiting && isRecent(now, timer.advanced, delay)) {
-		return false
+	waited = waiting && !isRecent(now, timer.quiet, delay)
+	if a.o.MetadataCopies.Epoch() == 0 || !first && !waited && (waiting || isRecent(now, timer.advanced, delay)) {
+		return false, false
 	}
-	timer.advanced, timer.quiet = now, now
-	return true
+	if timer.advanced = now; waited {
+		timer.quiet = now
+	}
+	return true, waited
 }
 
 // isCurrent reports whether the newest mark of a tier has all changes.
@@ -82,7 +84,11 @@ func (a *PointAdvancer) isCurrent(t *tierPoints) bool {
 
 // Advance writes back all volumes, and begins a round on each tier that has none and lacks changes. Where no data is left to
 // copy, the new point is recorded when it returns, and counts once the drives have that record.
-func (a *PointAdvancer) Advance(ctx context.Context) error {
+func (a *PointAdvancer) Advance(ctx context.Context) error { return a.advance(ctx, true) }
+
+// advance is Advance. Without changes, it begins only the first round of a tier, since a round ends the wait of small segments.
+func (a *PointAdvancer) advance(ctx context.Context, changes bool) error {
+	due := func(_ string, t *tierPoints) bool { return len(t.points) == 0 || changes && !a.isCurrent(t) }
 	if a.o.MetadataCopies == nil || a.o.MetadataCopies.Epoch() == 0 { // as in a read-only store
 		return nil
 	}
@@ -101,9 +107,9 @@ func (a *PointAdvancer) Advance(ctx context.Context) error {
 	err = a.points.change(ctx, func(tier string, t *tierPoints) error {
 		switch last := len(t.points) - 1; {
 		case !slices.Contains(idle, tier) || t.round != nil:
-		case last < 0 || !a.isCurrent(t):
+		case due(tier, t):
 			changed = true
-		case flushed != nil && t.points[last].confirmed:
+		case flushed != nil && a.isCurrent(t) && t.points[last].confirmed:
 			t.points[last].Time, t.progress = flushed.at, a.o.Clock.Now()
 		}
 		return nil
@@ -111,7 +117,7 @@ func (a *PointAdvancer) Advance(ctx context.Context) error {
 	if err != nil || !changed {
 		return err
 	}
-	return a.begin(ctx, flushed, func(_ string, t *tierPoints) bool { return len(t.points) == 0 || !a.isCurrent(t) })
+	return a.begin(ctx, flushed, due)
 }
 
 // Renew moves the points past the last batch, as far as that needs no data to be copied.
