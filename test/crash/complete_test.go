@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"path"
 	"slices"
@@ -325,7 +324,7 @@ func TestFullTierGivesPointUp(t *testing.T) {
 	r.advance()
 	harness.Eventually(t, "the NAS is known to be full", func() error {
 		if _, err := r.Drives.Set.Place(r.ctx, blob.PlacementRequest{Tier: "cold", Min: 1, BytesPerDrive: size}); !errors.Is(err, fsapi.NoSpace) {
-			return fmt.Errorf("placement gives %v", err)
+			return errors.Join(errors.New("a segment still fits"), err)
 		}
 		return nil
 	})
