@@ -70,6 +70,23 @@ func TestRecovery(t *testing.T) {
 	t.Run("from the bucket", func(t *testing.T) { recoverFromBucket(t, p, s) })
 	t.Run("from the disks", func(t *testing.T) { recoverFromDisks(t, s) })
 	t.Run("in other ways", func(t *testing.T) { recoverInOtherWays(t, p, s) })
+	t.Run("into another bucket", func(t *testing.T) { recoverIntoBucket(t, p) })
+}
+
+// A store in a bucket loses that, and goes on in another with the copy on its disk.
+func recoverIntoBucket(t *testing.T, p *page) {
+	m := machines(t, "nas")[0]
+	m.disks("/var/cache", "/mnt/disk", "/mnt/old", "/mnt/new")
+	const serve = "strake serve --data /var/cache/strake --listen off --bucket file://"
+	m.serve(serve + "/mnt/old")
+	const here = "export STRAKE_DATA=/var/cache/strake; "
+	m.run(here + "strake drive add disk /mnt/disk/strake --tier warm --mirror; cp /var/cache/strake/password FILE; " + putPhoto)
+	m.stop("KILL")
+	m.run("rm -r /mnt/old/* /var/cache/strake")
+	restore := strings.ReplaceAll(p.sh("The bucket or TiKV is gone"), "s3://BUCKET/NEW", "file:///mnt/new")
+	m.run(strings.TrimSpace(restore)+" || test $? = 3", "restored the metadata") // the drive in the old bucket is missing
+	m.serve(serve + "/mnt/new --password-file FILE")
+	m.run(here + checkPhoto)
 }
 
 // The family's server dies with both disks. Only the kit and the bucket are left, and the new machine has another address.
