@@ -55,7 +55,7 @@ func TestNoDeviceEndsProtectedSnapshots(t *testing.T) {
 	first := f.snapshots()[0]
 	named := fmt.Sprintf(`{"name": %q}`, first)
 	f.as(laptop, 200, "", "POST /v1/admin/volumes", `{"name": "photos"}`)
-	f.as(laptop, 200, "", setSchedule, `{"volume": "photos", "daily": 3, "protected": true}`)
+	f.as(laptop, 200, "", setSchedule, `{"volume": "photos", "daily": 3, "protected": true, "gives_way": false}`)
 
 	f.as("", 200, "", "POST /v1/admin/people", `{"name": "eve", "password": "eve's password", "admin": true}`)
 	key := answer[api.AccessKey](f, laptop, "POST /v1/admin/access-keys", `{"user": "admin"}`)
