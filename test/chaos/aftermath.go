@@ -45,7 +45,7 @@ func (b *backupSim) expect(in *instant, f *api.SurvivalFailure) (want expectatio
 	case in.stale:
 	case in.unsynced && !f.LosesDataDir: // status assumes that the server goes on, but the copy is that of a power cut
 	case f.Verdict.Outcome == api.OutcomeSafe:
-		want.syncedBefore, want.readable = endOfTime, true
+		want.syncedBefore, want.readable = endOfTime(), true
 	case losesOnlyMoments(f) && in.time.Sub(in.ledger.started) > lastMoments: // a stopped server copies nothing
 		want.syncedBefore, want.readable = in.time.Add(-lastMoments), true
 	}
@@ -59,7 +59,7 @@ func (b *backupSim) expect(in *instant, f *api.SurvivalFailure) (want expectatio
 	// What fsync has acknowledged has the redundancy of the first tier, whatever status says.
 	mirrored := f.Kind == api.LossDisk && all(func(c policy.Copies) bool { return c[0].FaultTolerance() > 0 })
 	if mirrored || remote && !hasBucket(strings.Join(f.Drives, " ")) {
-		want.syncedBefore = endOfTime
+		want.syncedBefore = endOfTime()
 	}
 	want.together = !remote // there each file gets its own last state, and no fsync is missing
 	return want

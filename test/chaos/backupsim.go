@@ -242,7 +242,7 @@ func (b *backupSim) startClients() (wait func() error) {
 // adoptFiles checks what a kill has left, from which the clients then go on.
 func (b *backupSim) adoptFiles() error {
 	found, p := readVolume(b.ctx, b.store.Local), b.history.now()
-	if err := found.check(p, expectation{promise: promise{syncedBefore: endOfTime}, readable: true}); err != nil {
+	if err := found.check(p, expectation{promise: promise{syncedBefore: endOfTime()}, readable: true}); err != nil {
 		return fmt.Errorf("after the kill: %w", err)
 	}
 	for _, w := range b.writers {

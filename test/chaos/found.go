@@ -82,7 +82,7 @@ type expectation struct {
 }
 
 // endOfTime is later than any run.
-var endOfTime = time.Date(3000, 1, 1, 0, 0, 0, 0, time.UTC)
+func endOfTime() time.Time { return time.Date(3000, 1, 1, 0, 0, 0, 0, time.UTC) }
 
 // laterFiles begins the directories in which a recovery puts whole files that are newer than the state that it has restored.
 const laterFiles = "lost+found/after-"

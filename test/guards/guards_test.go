@@ -40,7 +40,7 @@ var guards = map[string][]guard{
 		{"lagging copy", "«gc.lag.holdsDropped(ctx, s.ID, p.Drive)»", false, "TestLaggingCopyKeepsItsSegments"},
 	},
 	"blob/upkeep/collectpoint.go": {
-		{"complete point", "c.Readable() && «gc.points.needs(c.Tier, kv.Seq(gc.lag.deathOf(s.ID)))»", false, "TestVolumeGoesBackAsAWhole"},
+		{"complete point", "c.Readable() && «gc.points.needs(c.Tier, meta.Seq(gc.lag.deathOf(s.ID)))»", false, "TestVolumeGoesBackAsAWhole"},
 		{"next complete point", "if «!urgent» && slices", false, "TestRewrittenFileDoesNotStopThePoint"},
 	},
 	"blob/upkeep/copies.go": {

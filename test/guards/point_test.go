@@ -16,7 +16,7 @@ var pointGuards = map[string][]guard{
 		{"there is a point", "if «!own || !hotter» {", true, "backlog"},
 	},
 	"blob/upkeep/collectpoint.go": {
-		{"its bytes stay", "c.Readable() && «gc.points.needs(c.Tier, kv.Seq(gc.lag.deathOf(s.ID)))»", false, "backlog"},
+		{"its bytes stay", "c.Readable() && «gc.points.needs(c.Tier, meta.Seq(gc.lag.deathOf(s.ID)))»", false, "backlog"},
 	},
 }
 

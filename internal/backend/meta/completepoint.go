@@ -10,6 +10,9 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// Seq numbers the batches of the metadata, for packages that must not know the engine.
+type Seq = kv.Seq
+
 // CompletePoint is a state of the metadata whose data is all on one tier, or on it and the colder ones (D34). It is
 // stored as JSON.
 type CompletePoint struct {

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -125,7 +124,7 @@ func (a *PointAdvancer) Renew(ctx context.Context) error {
 	if a.o.MetadataCopies == nil {
 		return nil
 	}
-	if err := a.collector.passPoints(ctx, kv.Seq(a.o.MetadataCopies.LastSeq())); !errors.Is(err, fsapi.Busy) {
+	if err := a.collector.passPoints(ctx, meta.Seq(a.o.MetadataCopies.LastSeq())); !errors.Is(err, fsapi.Busy) {
 		return err
 	}
 	return nil
@@ -241,12 +240,12 @@ func (a *PointAdvancer) Status(ctx context.Context) (list []PointStatus, err err
 		if len(t.points) > 0 && t.points[0].confirmed {
 			st.At, st.Partial = t.points[0].Time, st.Partial || t.points[0].Partial
 		}
-		patience := stuckAfter + a.o.UploadAge
+		timeout := stuckAfter + a.o.UploadAge
 		if a.points.copies.tierSpinsDown(tier) {
-			patience += a.o.SpindownMaxDelay
+			timeout += a.o.SpindownMaxDelay
 		}
-		stale := !st.At.IsZero() && !st.Partial && now.Sub(st.At) > staleAfter && now.Sub(a.started) > patience
-		st.Stuck = stale || now.Sub(t.progress) > patience
+		stale := !st.At.IsZero() && !st.Partial && now.Sub(st.At) > staleAfter && now.Sub(a.started) > timeout
+		st.Stuck = stale || now.Sub(t.progress) > timeout
 		list = append(list, st)
 	}
 	return list, err

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/strakefs/strake/internal/backend/blob"
-	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -42,7 +41,7 @@ func (gc *collector) isFullFor(ctx context.Context, s *fsapi.Segment, tier strin
 // keptForPoints returns the tiers that must keep their copies of a condemned segment, one for each copy.
 func (gc *collector) keptForPoints(s *fsapi.Segment) (tiers []string) {
 	for i := range s.Copies {
-		if c := &s.Copies[i]; c.Readable() && gc.points.needs(c.Tier, kv.Seq(gc.lag.deathOf(s.ID))) {
+		if c := &s.Copies[i]; c.Readable() && gc.points.needs(c.Tier, meta.Seq(gc.lag.deathOf(s.ID))) {
 			tiers = append(tiers, c.Tier)
 		}
 	}
@@ -93,14 +92,14 @@ func (gc *collector) dropUnkeptCopies(ctx context.Context, s *fsapi.Segment, kep
 
 // keptBytes returns how many bytes of some condemned segments each tier must keep, and a batch in which all those are dead. It
 // leaves out the bytes that would then be quarantined: a tier that gave its point up for them would gain no room.
-func (gc *collector) keptBytes(due []fsapi.Segment) (bytes map[string]int64, deadAt kv.Seq) {
+func (gc *collector) keptBytes(due []fsapi.Segment) (bytes map[string]int64, deadAt meta.Seq) {
 	bytes = map[string]int64{}
 	for i := range due {
 		for _, tier := range gc.keptForPoints(&due[i]) {
 			if !gc.index.kept.Load().has(due[i].ID) {
 				bytes[tier] += due[i].Size
 			}
-			deadAt = max(deadAt, kv.Seq(gc.lag.deathOf(due[i].ID)))
+			deadAt = max(deadAt, meta.Seq(gc.lag.deathOf(due[i].ID)))
 		}
 	}
 	return bytes, deadAt
@@ -133,7 +132,7 @@ func (gc *collector) releaseFromPoints(ctx context.Context, due []fsapi.Segment,
 }
 
 // hurryPoints moves the points past a batch, as far as that needs no data to be copied. REQUIRES gc.mu.
-func (gc *collector) hurryPoints(ctx context.Context, seq kv.Seq) error {
+func (gc *collector) hurryPoints(ctx context.Context, seq meta.Seq) error {
 	if err := gc.points.step(ctx); err != nil {
 		return err
 	}
@@ -153,7 +152,7 @@ func (gc *collector) hurryPoints(ctx context.Context, seq kv.Seq) error {
 }
 
 // passPoints returns nil if no complete point is older than a batch, and otherwise fsapi.Busy.
-func (gc *collector) passPoints(ctx context.Context, seq kv.Seq) error {
+func (gc *collector) passPoints(ctx context.Context, seq meta.Seq) error {
 	unlock, err := gc.mu.lock(ctx)
 	if err != nil {
 		return err
@@ -181,9 +180,9 @@ func (gc *collector) needsRoom(ctx context.Context, tier string, kept int64, o G
 		full = full || errors.Is(copies.Lacks(id, copies.LastSeq()), fsapi.NoSpace)
 	}
 	if r := gc.points.view()[tier].round; r != nil {
-		for i, id := range r.owed {
+		for i, id := range r.pending {
 			s, live, err := gc.o.Meta.SegmentState(ctx, id)
-			if err != nil || !owes(&s.Segment, tier) {
+			if err != nil || !lacksCopy(&s.Segment, tier) {
 				continue
 			}
 			if full = full || i == 0 && gc.isFullFor(ctx, &s.Segment, tier); !full {

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/tolerance"
@@ -16,8 +15,8 @@ import (
 // A colder tier gets the metadata within seconds, but the data at the pace of its line. Its complete point is the last state
 // for which it has both, and a recovery from that tier restores it (D34).
 //
-// The point moves in rounds, as a replica does with 'zfs send'. A round marks a batch, and lists the segments that this
-// state still owes to the tier. They are copied even if they die meanwhile. Segments that are written and die between two marks
+// The point moves in rounds, as a replica does with 'zfs send'. A round marks a batch, and lists the segments that the
+// tier still lacks of that state. They are copied even if they die meanwhile. Segments that are written and die between two marks
 // are not, so a file that is rewritten faster than the line delays a round by no more than its size. When the list is empty,
 // the mark is recorded as a point. It is confirmed once a drive of the tier has that record, and can restore the mark.
 
@@ -36,15 +35,15 @@ type tierPoints struct {
 type point struct {
 	meta.CompletePoint
 	// after is a batch that the state is certainly not older than. That is 0 after a start, since a restore numbers the batches again.
-	after     kv.Seq
-	record    kv.Seq // a batch that has its record
+	after     meta.Seq
+	record    meta.Seq // a batch that has its record
 	confirmed bool
 }
 
 // round is a marked state whose data is being copied.
 type round struct {
 	meta.CompletePoint                   // without an epoch
-	owed               []fsapi.SegmentID // ascending; those at the front are known to lack their copy
+	pending            []fsapi.SegmentID // ascending; those at the front are known to lack their copy
 	backfills          bool              // some of them are older than the copy that they lack
 }
 
@@ -54,9 +53,9 @@ const maxPoints = 8
 // laggingTiers are those that can follow a hotter one.
 func laggingTiers() []string { return fsapi.Tiers()[1:] }
 
-// owes reports whether a segment lacks a copy that a complete point of a tier needs: a pinned one on that tier, or else
+// lacksCopy reports whether a segment lacks a copy that a complete point of a tier needs: a pinned one on that tier, or else
 // any on it or on a colder one. So a NAS that evicts is complete together with the bucket behind it.
-func owes(s *fsapi.Segment, tier string) bool {
+func lacksCopy(s *fsapi.Segment, tier string) bool {
 	rank, wanted, pinned := fsapi.TierRank(tier), false, false
 	for _, w := range s.Want {
 		wanted = wanted || fsapi.TierRank(w.Tier) >= rank
@@ -119,7 +118,7 @@ func (k *pointKeeper) load(ctx context.Context) error {
 		}
 		t := tierPoints{progress: k.o.Clock.Now()}
 		for _, p := range list {
-			t.points = append(t.points, point{CompletePoint: p, record: kv.Seq(k.o.MetadataCopies.LastSeq())})
+			t.points = append(t.points, point{CompletePoint: p, record: meta.Seq(k.o.MetadataCopies.LastSeq())})
 		}
 		tiers[tier] = t
 	}
@@ -130,7 +129,7 @@ func (k *pointKeeper) load(ctx context.Context) error {
 }
 
 // store records t.points, and returns the batch that does.
-func (k *pointKeeper) store(ctx context.Context, tier string, t *tierPoints) (kv.Seq, error) {
+func (k *pointKeeper) store(ctx context.Context, tier string, t *tierPoints) (meta.Seq, error) {
 	var list []meta.CompletePoint
 	for _, p := range t.points {
 		list = append(list, p.CompletePoint)
@@ -219,12 +218,12 @@ func (k *pointKeeper) continueRound(ctx context.Context, tier string, t *tierPoi
 		return nil
 	}
 	r := *t.round
-	for t.round = &r; len(r.owed) > 0; r.owed, t.progress = r.owed[1:], k.o.Clock.Now() {
-		s, live, err := k.o.Meta.SegmentState(ctx, r.owed[0])
+	for t.round = &r; len(r.pending) > 0; r.pending, t.progress = r.pending[1:], k.o.Clock.Now() {
+		s, live, err := k.o.Meta.SegmentState(ctx, r.pending[0])
 		switch {
 		case ignoreNotExist(err) != nil:
 			return err
-		case err == nil && !owes(&s.Segment, tier):
+		case err == nil && !lacksCopy(&s.Segment, tier):
 		case err != nil, !s.Condemned.IsZero(), live == 0 && !hasIntactCopy(&k.o, &s.Segment):
 			t.round, t.settled = nil, false
 			return nil
@@ -257,7 +256,7 @@ type writeback struct {
 	writes uint64    // meta.Trackers.FileWrites afterwards
 }
 
-// begin begins a round on each lagging tier that has none and that due selects, and ends it if nothing is owed. A nil flushed
+// begin begins a round on each lagging tier that has none and that due selects, and ends it if nothing is pending. A nil flushed
 // leaves the point with the time of the previous one. REQUIRES collector.mu, so that nothing is condemned between the
 // mark and the list.
 func (k *pointKeeper) begin(ctx context.Context, flushed *writeback, due func(tier string, t *tierPoints) bool) error {
@@ -286,7 +285,7 @@ func (k *pointKeeper) begin(ctx context.Context, flushed *writeback, due func(ti
 		t.round = r
 		k.publish(tier, *t) // the log must keep the mark from now on
 		listed := *r
-		if err := k.listOwed(ctx, tier, &listed, dead); err != nil {
+		if err := k.listPending(ctx, tier, &listed, dead); err != nil {
 			t.round = nil
 			return err
 		}
@@ -331,17 +330,17 @@ func (k *pointKeeper) mark(ctx context.Context) (p *meta.CompletePoint, dead map
 	return &meta.CompletePoint{Seq: seq, Partial: len(rechecks) > 0}, dead, err
 }
 
-// listOwed fills r.owed, and has those segments copied without waiting to be merged: a merge would leave out the frames that
+// listPending fills r.pending, and has those segments copied without waiting to be merged: a merge would leave out the frames that
 // have died since the mark.
-func (k *pointKeeper) listOwed(ctx context.Context, tier string, r *round, dead map[fsapi.SegmentID]bool) error {
+func (k *pointKeeper) listPending(ctx context.Context, tier string, r *round, dead map[fsapi.SegmentID]bool) error {
 	var failed error
 	err := k.o.Meta.Pending(ctx, fsapi.SegmentID{}, func(p meta.Pending) bool {
 		if dead[p.Segment] {
 			return true
 		}
 		s, err := k.o.Meta.Segment(ctx, p.Segment)
-		if failed = ignoreNotExist(err); err == nil && owes(&s, tier) {
-			r.owed, r.backfills = append(r.owed, s.ID), r.backfills || !p.Since.Equal(s.Created)
+		if failed = ignoreNotExist(err); err == nil && lacksCopy(&s, tier) {
+			r.pending, r.backfills = append(r.pending, s.ID), r.backfills || !p.Since.Equal(s.Created)
 			k.copies.gathering.release(k.o.Clock.Now(), s.ID)
 		}
 		return failed == nil
@@ -355,7 +354,7 @@ func (k *pointKeeper) awaiting(s *fsapi.Segment) (tiers []string) {
 		if t.round == nil || !s.Condemned.IsZero() {
 			continue
 		}
-		if _, listed := slices.BinarySearchFunc(t.round.owed, s.ID, compareIDs); listed && owes(s, tier) {
+		if _, listed := slices.BinarySearchFunc(t.round.pending, s.ID, compareIDs); listed && lacksCopy(s, tier) {
 			tiers = append(tiers, tier)
 		}
 	}
@@ -363,7 +362,7 @@ func (k *pointKeeper) awaiting(s *fsapi.Segment) (tiers []string) {
 }
 
 // needs reports whether a tier must keep what is known to be dead only from a batch on.
-func (k *pointKeeper) needs(tier string, deadAt kv.Seq) bool {
+func (k *pointKeeper) needs(tier string, deadAt meta.Seq) bool {
 	all := k.view()
 	for _, hotter := range slices.Backward(fsapi.Tiers()[:fsapi.TierRank(tier)+1]) {
 		switch t := all[hotter]; {
@@ -378,7 +377,7 @@ func (k *pointKeeper) needs(tier string, deadAt kv.Seq) bool {
 }
 
 // recordedIn returns a batch that has the record of the confirmed point of a drive's tier; 0 if there is none.
-func (k *pointKeeper) recordedIn(id fsapi.DriveID) kv.Seq {
+func (k *pointKeeper) recordedIn(id fsapi.DriveID) meta.Seq {
 	if d, err := k.o.Drives.Drive(id); err == nil {
 		if t := k.view()[d.Info().Tier]; len(t.points) > 0 && t.points[0].confirmed && t.points[0].after > 0 {
 			return t.points[0].record

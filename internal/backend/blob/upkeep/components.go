@@ -7,7 +7,6 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
-	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/keymutex"
@@ -156,7 +155,7 @@ type reencryptor struct {
 	collector  *collector
 	mu         stepMutex                      // acquired before packer.mu and compactor.mu
 	lastCounts map[fsapi.VolumeID]keyUseCount // guarded by mu
-	unusedAt   map[keyID]kv.Seq               // a batch in which nothing uses the keys before this one; guarded by mu
+	unusedAt   map[keyID]meta.Seq             // a batch in which nothing uses the keys before this one; guarded by mu
 }
 
 // migrator implements the jobs that move segments to other drives or layouts.
@@ -246,7 +245,7 @@ func newComponents(o Options) *Upkeep {
 	u.points = &pointKeeper{sharedState: m, copies: u.copyManager, stepMu: newStepMutex()}
 	u.lag.points = u.points
 	u.dueMu, u.sweepMu = newStepMutex(), newStepMutex()
-	u.reencryptor = &reencryptor{sharedState: m, copies: u.copyManager, packer: u.journalPacker, compactor: u.compactor, collector: u.collector, mu: newStepMutex(), lastCounts: map[fsapi.VolumeID]keyUseCount{}, unusedAt: map[keyID]kv.Seq{}}
+	u.reencryptor = &reencryptor{sharedState: m, copies: u.copyManager, packer: u.journalPacker, compactor: u.compactor, collector: u.collector, mu: newStepMutex(), lastCounts: map[fsapi.VolumeID]keyUseCount{}, unusedAt: map[keyID]meta.Seq{}}
 	u.migrator = &migrator{sharedState: m, copies: u.copyManager, copier: u.pendingCopier, collector: u.collector}
 	u.rechecker = &rechecker{
 		sharedState: m, copier: u.pendingCopier, migrator: u.migrator, mu: newStepMutex(), failed: map[recheckID]recheckFailure{}, largeTrees: map[recheckID]bool{},

@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -30,7 +29,7 @@ type MetadataCopies interface {
 	Epoch() uint64
 	// Restores returns nil if a drive's copy can restore the state at a batch. It returns fsapi.NotExist if the copy lacks
 	// that state now, NotSupported if the drive takes no copy, and another error if that is not known.
-	Restores(ctx context.Context, id fsapi.DriveID, epoch uint64, seq kv.Seq) error
+	Restores(ctx context.Context, id fsapi.DriveID, epoch uint64, seq meta.Seq) error
 }
 
 // copyUpdateTimeout bounds how long a deletion waits for the copies.

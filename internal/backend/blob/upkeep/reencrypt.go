@@ -12,7 +12,6 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/adopt"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
-	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -282,7 +281,7 @@ type keyID struct {
 // pruneAfterPoints drops the keys before key, which the present state does not use, once no complete point does either.
 func (re *reencryptor) pruneAfterPoints(ctx context.Context, key keyID) error {
 	if _, noted := re.unusedAt[key]; !noted && re.o.MetadataCopies != nil {
-		re.unusedAt[key] = kv.Seq(re.o.MetadataCopies.LastSeq())
+		re.unusedAt[key] = meta.Seq(re.o.MetadataCopies.LastSeq())
 	}
 	if err := re.collector.passPoints(ctx, re.unusedAt[key]); err != nil {
 		delete(re.lastCounts, key.volume) // so that the next attempt does not wait for a change

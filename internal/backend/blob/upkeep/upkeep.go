@@ -36,7 +36,6 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/damage"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
 	"github.com/strakefs/strake/internal/backend/drive"
-	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/clock"
@@ -115,9 +114,9 @@ type Meta interface {
 	Timeline(ctx context.Context) (meta.Timeline, error)
 	RecordExamined(ctx context.Context, version uint64, ids []fsapi.DriveID) error
 	EndUndoHold(ctx context.Context) error
-	MarkPoint(ctx context.Context) (kv.Seq, error)
+	MarkPoint(ctx context.Context) (meta.Seq, error)
 	CompletePoints(ctx context.Context, tier string) ([]meta.CompletePoint, error)
-	PutCompletePoints(ctx context.Context, tier string, list []meta.CompletePoint) (kv.Seq, error)
+	PutCompletePoints(ctx context.Context, tier string, list []meta.CompletePoint) (meta.Seq, error)
 	// Sync makes earlier commits durable. A blob is deleted only after the commit that released it was synced.
 	Sync(ctx context.Context) error
 }
