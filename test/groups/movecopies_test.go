@@ -15,9 +15,10 @@ import (
 func TestMoveAwaitsCopies(t *testing.T) {
 	harness.Slow(t)
 	t.Parallel()
+	disk0, disk1 := t.TempDir(), t.TempDir() // first, so that they are removed after the servers have stopped
 	r := newRig(t)
-	r.run("drive", "add", "second", filepath.Join(t.TempDir(), "second"), "--tier", "warm", "--reserve", "1MiB")
-	r.run("drive", "add", "second", filepath.Join(t.TempDir(), "second"), "--tier", "warm", "--reserve", "1MiB", "--group", "1")
+	r.run("drive", "add", "second", filepath.Join(disk0, "second"), "--tier", "warm", "--reserve", "1MiB")
+	r.run("drive", "add", "second", filepath.Join(disk1, "second"), "--tier", "warm", "--reserve", "1MiB", "--group", "1")
 	r.run("volume", "create", "v", "--group", "0", "--policy", "copies=hot:1")
 	r.run("mkdir", "/kept", "--volume", "v")
 	r.run("policy", "set", "/kept", "copies=hot:1,warm:1", "--volume", "v")
