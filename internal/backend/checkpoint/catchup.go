@@ -128,6 +128,9 @@ func (j *catchUpPass) run(ctx context.Context) error {
 		i := slices.IndexFunc(s.groups, func(g storedGroup) bool { return !p.has(g.blobID) })
 		var err error
 		switch {
+		case s.base != nil && !p.has(*s.base) && !p.triedKept:
+			err = j.storeKept(ctx)
+			p.triedKept = err == nil
 		case s.base != nil && !p.has(*s.base):
 			err = j.storeBase(ctx, *s.base)
 		case i >= 0 && s.groups[i].first <= target:
@@ -243,6 +246,7 @@ func (j *catchUpPass) storeBase(ctx context.Context, base blobID) error {
 		return err
 	}
 	s.budget.downloads.budget.Forgive(p.d.Info().ID)
+	p.triedKept = false
 	if p.blobs[base], p.full = stored, false; p.suspect == base {
 		p.suspect = blobID{}
 	}

@@ -39,6 +39,7 @@ type driveState struct {
 	busySince   time.Time // when its worker started; zero: it has none
 	put         *groupPut // nil: no new group is being written
 	copyingBase bool
+	triedKept   bool // storeKept has run since it last copied a base; the two take turns
 
 	err       error // of the last pass
 	lagLogged bool

@@ -56,7 +56,12 @@ func RestoreInOnePass(ctx context.Context, drives []drive.Drive, storeKey []byte
 // RestoreAt is like Restore, but stops at a point in time, with millisecond precision. It returns fsapi.NotExist if no
 // drive's history reaches back that far.
 func RestoreAt(ctx context.Context, drives []drive.Drive, storeKey []byte, at time.Time, apply func(kv.Batch) error) (Restored, error) {
-	return (&restorer{key: storeKey, until: stampAt(at), apply: apply}).run(ctx, drives)
+	return RestoreUntil(ctx, drives, storeKey, stampAt(at), apply)
+}
+
+// RestoreUntil is RestoreAt for the batches up to a stamp.
+func RestoreUntil(ctx context.Context, drives []drive.Drive, storeKey []byte, until clock.Stamp, apply func(kv.Batch) error) (Restored, error) {
+	return (&restorer{key: storeKey, until: until, apply: apply}).run(ctx, drives)
 }
 
 // RestoreEpoch is like Restore, but reads only one epoch, such as one that a rollback has abandoned.

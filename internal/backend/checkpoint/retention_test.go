@@ -160,3 +160,21 @@ func (h *hanging) Delete(ctx context.Context, name string) error {
 	<-h.release
 	return h.Drive.Delete(ctx, name)
 }
+
+// ReplaceLog ends the history once. Later checkpoints must not end it again.
+func TestHistoryGrowsAfterReplaceLog(t *testing.T) {
+	w := newWorld(t, 1).fork(5)
+	s := w.shipper(Options{GroupBytes: 2 << 10, CheckpointBytes: 6 << 10, HistoryAge: time.Hour})
+	defer s.Close()
+	w.commits(20)
+	must(t, s.ReplaceLog(t.Context()))
+	replaced := w.last()
+	for range 6 {
+		w.commits(40)
+		must(t, s.Backup(t.Context()))
+	}
+	spans, err := History(t.Context(), w.drives[0], storeKey)
+	if err != nil || len(spans) != 1 || spans[0].FromSeq != replaced || s.Status().CheckpointSeq == replaced {
+		t.Fatalf("the log was replaced at batch %d, and the history is %+v: %v", replaced, spans, err)
+	}
+}

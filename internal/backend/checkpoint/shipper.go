@@ -290,6 +290,7 @@ func (s *Shipper) replaceGroups(ctx context.Context) error {
 	}
 	want := s.o.Engine.LastSeq()
 	s.minBase = max(s.minBase, want)
+	s.raiseHistoryFloor()
 	for range maxCheckpointAttempts {
 		if err := s.checkpointAndWait(ctx); err != nil {
 			return err

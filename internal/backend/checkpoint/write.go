@@ -213,7 +213,7 @@ func (s *Shipper) installCheckpoint(m *writtenCheckpoint) error {
 		default:
 			good++
 			s.budget.downloads.budget.Forgive(d.Info().ID)
-			p.err, p.full, p.suspect = nil, false, blobID{}
+			p.err, p.full, p.suspect, p.triedKept = nil, false, blobID{}, false
 		}
 	}
 	switch {
@@ -231,14 +231,20 @@ func (s *Shipper) installCheckpoint(m *writtenCheckpoint) error {
 	return nil
 }
 
+// raiseHistoryFloor ends the history before the first checkpoint that satisfies ReplaceLog. REQUIRES logMu.
+func (s *Shipper) raiseHistoryFloor() {
+	satisfies := func(c *blobID) bool { return c != nil && c.last >= s.minBase }
+	if s.minBase > 0 && satisfies(s.base) && !satisfies(s.historyFloor) {
+		s.historyFloor = s.base
+	}
+}
+
 // setBase sets the base and drops the groups before it. Unless it is on all drives, the batches that are in no group yet
 // are still shipped, since they continue the older log of the others. REQUIRES logMu.
 func (s *Shipper) setBase(m *writtenCheckpoint, onAll bool) {
 	continued := !onAll && s.base != nil && s.base.last >= s.minBase
 	s.base, s.baseBytes, s.baseStamp, s.budget.journalBytes = &m.blobID, m.size, m.stamp, m.journalBytes
-	if m.last >= s.minBase && s.minBase > 0 {
-		s.historyFloor = s.base
-	}
+	s.raiseHistoryFloor()
 	s.groups = slices.DeleteFunc(s.groups, func(g storedGroup) bool { return g.last <= m.last })
 	s.mergeable = slices.DeleteFunc(s.mergeable, func(p batchRun) bool { return p.last <= m.last })
 	s.groupBytes = 0
