@@ -80,7 +80,7 @@ func (n *Survival) judge(ctx context.Context, failedDrill *api.DrillResult) (*ap
 		return nil, err
 	}
 	in := survivalInput{Survival: n, store: survival.Store{
-		Counted: sum.Ready && !sum.Stale, Lost: api.Amount(sum.Classes[redundancy.Lost]), Writing: api.Amount(sum.Classes[redundancy.Writing]),
+		Counted: sum.Ready && !sum.Stale, Lost: api.Amount(sum.Classes[redundancy.Lost]),
 		Unverified: api.Amount(sum.Classes[redundancy.Unverified]), Nodes: leader.CountNodes(n.Members.Members()), Voters: n.Voters,
 	}}
 	in.store.Manual = in.store.Nodes >= faultTolerantNodes && n.Config.Group == 0 && !n.Members.Rules().Automatic
@@ -262,30 +262,31 @@ func (in *survivalInput) addMirror() map[fsapi.DriveID]kv.Seq {
 // addFailures adds one scenario for the loss of each disk, machine, rack and site.
 func (in *survivalInput) addFailures(sum *redundancy.Summary) {
 	s := &in.store
-	add := func(kind, key string, unreadable redundancy.Sum, gone func(member.Member) bool) {
+	add := func(kind, key string, loss redundancy.Loss, gone func(member.Member) bool) {
 		if key == "" || slices.ContainsFunc(s.Failures, func(f survival.Failure) bool { return f.Kind == kind && f.Key == key }) {
 			return
 		}
 		left, need := in.Nodes.VotesWithout(gone)
 		s.Failures = append(s.Failures, survival.Failure{
-			Kind: kind, Key: key, Unreadable: api.Amount(unreadable), NoQuorum: left < need,
+			Kind: kind, Key: key, Unreadable: api.Amount(loss.Unreadable), Writing: api.Amount(loss.Writing), NoQuorum: left < need,
 			Obstacle: leader.TakeoverObstacle(in.Nodes, gone),
 		})
 	}
 	none := func(member.Member) bool { return false }
 	for i := range s.Drives { // which disk of a voter has its metadata is not known here: any may
 		d := &s.Drives[i]
-		add(api.LossDisk, d.Domain, sum.Domains[d.Domain], func(m member.Member) bool { return s.Voters && m.Name == d.Node })
+		loss := redundancy.Loss{Unreadable: sum.Domains[d.Domain], Writing: sum.WritingInDomains[d.Domain]}
+		add(api.LossDisk, d.Domain, loss, func(m member.Member) bool { return s.Voters && m.Name == d.Node })
 	}
-	add(api.LossDisk, s.DataDir.Domain, redundancy.Sum{}, none)
+	add(api.LossDisk, s.DataDir.Domain, redundancy.Loss{}, none)
 	if s.Nodes == 0 {
-		add(api.LossMachine, drives.ThisMachine, sum.Units[redundancy.Machine][drives.ThisMachine].Unreadable, none)
-		add(api.LossSite, drives.ThisSite, sum.Units[redundancy.Site][drives.ThisSite].Unreadable, none)
+		add(api.LossMachine, drives.ThisMachine, sum.Units[redundancy.Machine][drives.ThisMachine], none)
+		add(api.LossSite, drives.ThisSite, sum.Units[redundancy.Site][drives.ThisSite], none)
 	}
 	for of, kind := range []string{api.LossNode, api.LossRack, api.LossSite} {
 		for _, m := range in.Members.Members() {
 			name := leader.PlaceOfMember(m)[of]
-			add(kind, name, sum.Units[of][name].Unreadable, func(o member.Member) bool { return leader.PlaceOfMember(o)[of] == name })
+			add(kind, name, sum.Units[of][name], func(o member.Member) bool { return leader.PlaceOfMember(o)[of] == name })
 		}
 	}
 }

@@ -59,6 +59,7 @@ type Failure struct {
 	// Key is the Place.Domain of a disk, and the name of anything else.
 	Key        string
 	Unreadable api.Amount // stored data that could not be read without it
+	Writing    api.Amount // the part of Unreadable that is new, and whose further copies are still being written
 	NoQuorum   bool       // too few voters would be left
 	Obstacle   *Obstacle  // nil: none
 
@@ -77,7 +78,6 @@ type Store struct {
 	Lost    api.Amount // data that is unreadable even without a failure
 	// Unverified is data that is only on drives whose content has not been verified yet, and so may be missing.
 	Unverified  api.Amount
-	Writing     api.Amount // new data whose further copies are still being written
 	Drives      []Drive
 	Unreachable int // drives that are not among Drives
 	Policies    []Policy
@@ -356,7 +356,7 @@ func (s *Store) dataWeakness(kind string, skipBuckets bool) []api.Weakness {
 		if f.Unreadable.Bytes > worst.Bytes {
 			worst = f.Unreadable
 		}
-		return f.Unreadable.Segments > s.Writing.Segments
+		return f.Unreadable.Segments > f.Writing.Segments
 	})
 	if which == "" {
 		return nil

@@ -108,7 +108,7 @@ func TestFirstDisk(t *testing.T) {
 		{"lost already", func(s *survival.Store) { s.Lost = some }, false, ""},
 		{"unverified", func(s *survival.Store) { s.Unverified = some }, false, ""},
 		{"old data has one copy", func(s *survival.Store) { s.Failures[0].Unreadable = some }, false, "data_alone/disk"},
-		{"new data has one copy", func(s *survival.Store) { s.Failures[0].Unreadable, s.Writing = some, some }, false, ""},
+		{"new data has one copy", func(s *survival.Store) { s.Failures[0].Unreadable, s.Failures[0].Writing = some, some }, false, ""},
 	} {
 		s := store(t, "hot:2", "hot/./1", "hot/./2")
 		c.change(s)
@@ -147,6 +147,7 @@ func TestGroups(t *testing.T) {
 // The guide plans with WouldSurvive, and status judges with verdicts: once all copies are written, they agree.
 func TestVerdictsAgreeWithThePlan(t *testing.T) {
 	const safe, loss = api.OutcomeSafe, api.OutcomeLoss
+	one := api.Amount{Segments: 1, Bytes: 1 << 20}
 	for _, c := range []struct {
 		name, copies string
 		drives       []string
@@ -160,8 +161,7 @@ func TestVerdictsAgreeWithThePlan(t *testing.T) {
 		{"a bucket", "hot:1,cold:1", []string{"hot/./a", "cold//far"}, nil, [3]api.Outcome{safe, safe, safe}},
 		{"no kit", "hot:1,cold:1", []string{"hot/./a", "cold//far"}, func(s *survival.Store) { s.NoKit = true }, [3]api.Outcome{api.OutcomeNeedsKit, api.OutcomeNeedsKit, api.OutcomeNeedsKit}},
 		{"copies pending", "hot:2,cold:1", []string{"hot/./a", "hot/./b", "cold//far"}, func(s *survival.Store) {
-			s.Writing = api.Amount{Segments: 1, Bytes: 1 << 20}
-			s.Failures[3].Unreadable, s.Failures[4].Unreadable = s.Writing, s.Writing
+			s.Failures[3].Unreadable, s.Failures[3].Writing, s.Failures[4].Unreadable, s.Failures[4].Writing = one, one, one, one
 		}, [3]api.Outcome{safe, api.OutcomePending, api.OutcomePending}},
 	} {
 		s := store(t, c.copies, c.drives...)
@@ -199,7 +199,7 @@ func TestMissingKitHidesNoLoss(t *testing.T) {
 	}
 	whole := func(*survival.Store) {}
 	waitsOn := func(failure int) func(*survival.Store) {
-		return func(s *survival.Store) { s.Writing, s.Failures[failure].Unreadable = some, some }
+		return func(s *survival.Store) { s.Failures[failure].Writing, s.Failures[failure].Unreadable = some, some }
 	}
 	merged := func(v, group *api.Survival) *api.Survival {
 		survival.Merge(v, group, 1, verbatim, verbatim)
@@ -286,5 +286,14 @@ func TestRemedyMentionsUnreachableDrives(t *testing.T) {
 		if got := survival.Judge(s).Weaknesses[0].Remedy; !strings.HasPrefix(got, want) {
 			t.Errorf("with %d unreachable drives: %q", unreachable, got)
 		}
+	}
+}
+
+// New data that a failure spares must not excuse old data that it takes.
+func TestOldDataIsNotAmongTheNewest(t *testing.T) {
+	s, one := store(t, "hot:2,cold:1", "hot/./a", "hot/./b", "cold//far"), api.Amount{Segments: 1, Bytes: 1 << 20}
+	s.Failures[0].Unreadable, s.Failures[0].Writing, s.Failures[2].Unreadable = one, one, one
+	if v := survival.Judge(s); v.Failures[0].Verdict.Outcome != api.OutcomePending || v.Failures[2].Verdict.Outcome != api.OutcomeLoss {
+		t.Errorf("%+v, and %+v", v.Failures[0].Verdict, v.Failures[2].Verdict)
 	}
 }

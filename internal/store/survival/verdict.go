@@ -47,7 +47,7 @@ func (s *Store) verdict(f *Failure, cost *api.SurvivalFailure) *api.Verdict {
 		return set(api.OutcomeLoss, answer, s.reasonPrefix(f)+cmp.Or(s.remedy(f), why))
 	case s.Lost.Segments > 0:
 		return set(api.OutcomeLoss, size(s.Lost)+" cannot be read even now", "none of their copies is both reachable and intact")
-	case f.Unreadable.Segments > s.Writing.Segments:
+	case f.Unreadable.Segments > f.Writing.Segments:
 		return set(api.OutcomeLoss, size(f.Unreadable)+" are lost",
 			s.reasonPrefix(f)+"they lack copies that their policy asks for: 'strake pending' shows those that are being made")
 	case s.failedInDrill(f) && s.FailedDrill.LosesFiles:

@@ -54,14 +54,15 @@ func (t *Tally) withoutDamaged(ctx context.Context, s Summary) Summary {
 		addLayout(s.Layouts, l, max(bytes, -s.Layouts[l]))
 	}
 	for name, d := range delta.domains {
-		if s.Domains[name] = s.Domains[name].plus(*d); s.Domains[name].Segments == 0 {
+		s.WritingInDomains[name] = s.WritingInDomains[name].plus(d.Writing)
+		if s.Domains[name] = s.Domains[name].plus(d.Unreadable); s.Domains[name].Segments == 0 {
 			delete(s.Domains, name)
 		}
 	}
 	for u, losses := range delta.units {
 		for name, d := range losses {
 			l := s.Units[u][name]
-			s.Units[u][name] = Loss{l.Unreadable.plus(d.Unreadable), l.Colocated.plus(d.Colocated), l.Unprotected.plus(d.Unprotected)}
+			s.Units[u][name] = Loss{l.Unreadable.plus(d.Unreadable), l.Writing.plus(d.Writing), l.Colocated.plus(d.Colocated), l.Unprotected.plus(d.Unprotected)}
 		}
 	}
 	return s

@@ -32,8 +32,15 @@ type DriveStatus struct {
 // Loss is what the loss of a unit would cost.
 type Loss struct {
 	Unreadable  Sum // segments that would become unreadable
+	Writing     Sum // those of Unreadable that are of that class
 	Colocated   Sum // those of Unreadable that have their full redundancy, but all of it in this unit
 	Unprotected Sum // segments that survive any one domain now, and would not until they are repaired
+}
+
+func (l *Loss) addUnreadable(sign, size int64, class Class) {
+	if l.Unreadable.add(sign, sign*size); class == Writing {
+		l.Writing.add(sign, sign*size)
+	}
 }
 
 // Sum counts segments and their bytes, each once however many copies it has.
@@ -71,7 +78,7 @@ type sums struct {
 	classes [classes]Sum
 	pending [3]int64 // Summary.PendingBytes
 	drives  map[fsapi.DriveID]*DriveUsage
-	domains map[string]*Sum // by domain, the segments that its loss would make unreadable
+	domains map[string]*Loss // by domain; only Unreadable and Writing are counted
 	units   [UnitCount]map[string]*Loss
 	layouts map[Layout]int64
 	lost    map[fsapi.SegmentID]Sum // the segments of class Lost; nil once they were more than maxLostTracked
@@ -79,7 +86,7 @@ type sums struct {
 }
 
 func newSums() *sums {
-	s := &sums{drives: map[fsapi.DriveID]*DriveUsage{}, domains: map[string]*Sum{}, layouts: map[Layout]int64{}}
+	s := &sums{drives: map[fsapi.DriveID]*DriveUsage{}, domains: map[string]*Loss{}, layouts: map[Layout]int64{}}
 	s.lost = map[fsapi.SegmentID]Sum{}
 	for u := range s.units {
 		s.units[u] = map[string]*Loss{}
@@ -143,7 +150,7 @@ func (s *sums) count(sign int64, p *meta.SegmentState, status map[fsapi.DriveID]
 	addLayout(s.layouts, layoutOf(p.Segment, available, class), sign*p.Size)
 	unprotected, colocated := len(critical) > 0, class == Complete && wantsRedundancy(p.Want)
 	for _, d := range critical {
-		sumOf(s.domains, s.layout.Names(0)[d]).add(sign, sign*p.Size)
+		sumOf(s.domains, s.layout.Names(0)[d]).addUnreadable(sign, p.Size, class)
 	}
 	for u := range s.units {
 		for i, name := range s.layout.Names(1 + u) {
@@ -151,7 +158,7 @@ func (s *sums) count(sign int64, p *meta.SegmentState, status map[fsapi.DriveID]
 			switch {
 			case name == "":
 			case !survives:
-				sumOf(s.units[u], name).Unreadable.add(sign, sign*p.Size)
+				sumOf(s.units[u], name).addUnreadable(sign, p.Size, class)
 				if colocated {
 					sumOf(s.units[u], name).Colocated.add(sign, sign*p.Size)
 				}

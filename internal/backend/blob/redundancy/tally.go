@@ -70,6 +70,7 @@ type Summary struct {
 	Drives              map[fsapi.DriveID]DriveUsage
 	Layouts             map[Layout]int64           // bytes of the readable segments
 	Domains             map[string]Sum             // by failure domain, the segments that its loss would make unreadable
+	WritingInDomains    map[string]Sum             // those of Domains that are of class Writing
 	Units               [UnitCount]map[string]Loss // by name, what the loss of a unit would cost; those that cost nothing are left out
 }
 
@@ -262,7 +263,7 @@ func (t *Tally) Wait(ctx context.Context) error {
 
 // summary returns a copy of the counters, and of sums.lost.
 func (t *Tally) summary(behind bool) (Summary, map[fsapi.SegmentID]Sum) {
-	out := Summary{Stale: behind, Classes: map[Class]Sum{}, Drives: map[fsapi.DriveID]DriveUsage{}, Domains: map[string]Sum{}}
+	out := Summary{Stale: behind, Classes: map[Class]Sum{}, Drives: map[fsapi.DriveID]DriveUsage{}, Domains: map[string]Sum{}, WritingInDomains: map[string]Sum{}}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.current == nil {
@@ -286,8 +287,8 @@ func (t *Tally) summary(behind bool) (Summary, map[fsapi.SegmentID]Sum) {
 		out.Drives[id] = *h
 	}
 	for d, s := range t.current.sums.domains {
-		if s.Segments > 0 {
-			out.Domains[d] = *s
+		if s.Unreadable.Segments > 0 {
+			out.Domains[d], out.WritingInDomains[d] = s.Unreadable, s.Writing
 		}
 	}
 	return out, maps.Clone(t.current.sums.lost)

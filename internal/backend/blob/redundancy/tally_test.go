@@ -201,9 +201,9 @@ func TestUnits(t *testing.T) {
 	r.add(2, 6, 7) // on a machine and in a bucket
 	together, lost := redundancy.Loss{Unreadable: sum(1), Colocated: sum(1)}, redundancy.Loss{Unreadable: sum(1)}
 	check("copies", [redundancy.UnitCount]map[string]redundancy.Loss{
-		{"n1": {sum(1), sum(1), sum(1)}, "n2": {Unprotected: sum(2)}, "n3": {Unprotected: sum(2)}},
-		{"a": {sum(2), sum(2), sum(1)}, "b": {Unprotected: sum(2)}},
-		{"cellar": {sum(3), sum(3), sum(1)}},
+		{"n1": {Unreadable: sum(1), Colocated: sum(1), Unprotected: sum(1)}, "n2": {Unprotected: sum(2)}, "n3": {Unprotected: sum(2)}},
+		{"a": {Unreadable: sum(2), Colocated: sum(2), Unprotected: sum(1)}, "b": {Unprotected: sum(2)}},
+		{"cellar": {Unreadable: sum(3), Colocated: sum(3), Unprotected: sum(1)}},
 	})
 	for _, id := range r.all {
 		if err := r.meta.Condemn(t.Context(), id); err != nil {
