@@ -9,6 +9,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
@@ -21,7 +22,7 @@ func TestAwaitCopiesFollowsMovedData(t *testing.T) {
 			r := copiesRig(t, "hot:1,cold:1", map[string]int{"hot": 1, "cold": 1})
 			r.fillSparse(false)
 			r.setAck("", policy.AckRemote)
-			mend := r.failing("cold", fsapi.NoSpace) // a full tier does not stop compaction
+			mend := r.failing("cold", fsapi.NoSpace) // it has no copy yet that compaction would have to keep
 			done := make(chan error, 1)
 			go func() { done <- r.up.AwaitCopies(t.Context()) }()
 			<-r.up.QueueWoken() // it has chosen its segments
@@ -73,7 +74,7 @@ func TestRewriteKeepsWhatRemoteAckPromised(t *testing.T) {
 	}
 }
 
-// D2: the full tier that lets other rewrites go on must not take data out of the bucket that ack=remote has relied on.
+// D2: a rewrite must not take data out of the bucket that ack=remote has relied on.
 func TestFullBucketKeepsWhatRemoteAckPromised(t *testing.T) {
 	for _, from := range []string{"segment", "journal"} {
 		t.Run(from, func(t *testing.T) {
@@ -197,7 +198,9 @@ func TestFullBucketKeepsSupersededSegment(t *testing.T) {
 	r.bucket.SetAvail(0)
 	_, err := r.set.Capacity(t.Context(), 99) // it is measured again
 	r.must(err)
+	r.must(r.set.SetState(99, drive.Retired)) // so that the rewrite goes without that copy
 	r.rewriteAll()
+	r.must(r.set.SetState(99, drive.Online))
 	r.setAck("", policy.AckRemote)
 	if rep, err := r.up.Collect(t.Context(), upkeep.GCOptions{SkipDelay: true}); err != nil || rep.Deleted > 0 || rep.Waiting != 1 {
 		t.Errorf("segment %v had the only copy in a bucket: %+v, %v", old, rep, err)

@@ -1,6 +1,7 @@
 package upkeep
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,13 +17,11 @@ import (
 
 // Rewriting data never reduces its redundancy, even briefly. A new segment is written with only its first copy. Before chunks are
 // relocated into it, it must have a copy on every tier where their source segments have a pinned copy, or else all its own pinned
-// copies. If drives are unreachable, the chunks stay in place and the rewrite is postponed. Only on a full tier do the copies
-// remain pending, as for an ordinary write, because the rewrite is what frees space there.
+// copies. If drives are unreachable or full, the chunks stay in place and the rewrite is postponed.
 //
 // Journal frames are on no tier. If any file of the volume uses ack=remote, they count as stored on all their wanted
 // tiers, because the metadata copy in the bucket contains them. A segment's pending copy in a bucket then counts as
-// written, too: it may be completed, and an fsync may return, at any moment before the relocation (D2). A full bucket is
-// then no exception.
+// written, too: it may be completed, and an fsync may return, at any moment before the relocation (D2).
 
 // postponedError reports that data cannot be moved safely now. The caller should retry later.
 type postponedError struct{ error }
@@ -152,14 +151,14 @@ const (
 )
 
 // matchRedundancy writes copies of new, unrecorded segments until each covers its required tiers, and reads them back. It
-// returns a postponedError unless ctx was cancelled.
+// returns a postponedError unless ctx was cancelled. That also matches fsapi.NoSpace if a tier is full, so that compaction can use the reserve.
 func (m *copyManager) matchRedundancy(ctx context.Context, segs []fsapi.Segment, required map[fsapi.SegmentID]requiredTiers) error {
 	limited, cancel := context.WithTimeout(ctx, copyDeadline)
 	defer cancel()
 	errs := forEachParallel(segs, m.o.Copiers, func(seg *fsapi.Segment) error {
 		need := required[seg.ID]
-		if !coversTiers(seg, need.all) {
-			if err := m.writeRequiredCopies(limited, seg, need); err != nil {
+		if !coversTiers(seg, need.tiers) {
+			if err := m.writeRequiredCopies(limited, seg, need.tiers); err != nil {
 				return err
 			}
 		}
@@ -178,7 +177,11 @@ func (m *copyManager) matchRedundancy(ctx context.Context, segs []fsapi.Segment,
 		return err
 	}
 	// Hide the cause's kind, or the caller would blame the source data.
-	return postponedError{fsapi.Errorf(fsapi.Busy, "data stays in place because moving it would reduce its redundancy: %v", err)}
+	why := fsapi.Errorf(fsapi.Busy, "data stays in place because moving it would reduce its redundancy: %v", err)
+	if errors.Is(err, fsapi.NoSpace) {
+		why = fsapi.Errorf(fsapi.Busy, "%w: %w", why, fsapi.NoSpace)
+	}
+	return postponedError{why}
 }
 
 // readBackRewrite verifies the parts of a new segment that are on disks. For a part in a bucket the service's receipt
@@ -199,14 +202,13 @@ func (m *copyManager) readBackRewrite(ctx context.Context, seg *fsapi.Segment) e
 }
 
 // writeRequiredCopies writes the copies of one unrecorded segment and adds them to seg.
-func (m *copyManager) writeRequiredCopies(ctx context.Context, seg *fsapi.Segment, required requiredTiers) error {
+func (m *copyManager) writeRequiredCopies(ctx context.Context, seg *fsapi.Segment, tiers []string) error {
 	unlock, err := m.locks.lockForWrite(ctx, seg.ID)
 	if err != nil {
 		return err
 	}
 	defer unlock()
 	var errs []error
-	full := true
 	for _, spec := range seg.PendingCopies() {
 		if spec.Evictable {
 			continue
@@ -216,23 +218,12 @@ func (m *copyManager) writeRequiredCopies(ctx context.Context, seg *fsapi.Segmen
 			m.countParts(seg, &added)
 			mergeParts(seg, spec, added)
 		}
-		if coversTiers(seg, required.all) {
+		if coversTiers(seg, tiers) {
 			return nil // the other copies remain pending
 		}
-		if err != nil {
-			errs = append(errs, err)
-			full = full && errors.Is(err, fsapi.NoSpace) && m.tierWritable(spec.Tier)
-		}
+		errs = append(errs, err)
 	}
-	err = errors.Join(errs...)
-	if !coversTiers(seg, required.promised) {
-		return errors.Join(err, fsapi.Errorf(fsapi.Busy, "ack=remote needs the copy in a bucket first"))
-	}
-	if full && err != nil {
-		m.o.Log.Warn("a tier is full: rewritten data has fewer copies until it has free space", "segment", seg.ID, "err", err)
-		return nil
-	}
-	return err
+	return cmp.Or[error](errors.Join(errs...), fsapi.Errorf(fsapi.Busy, "segment %v has too few copies", seg.ID))
 }
 
 func (m *copyManager) countParts(seg *fsapi.Segment, added *fsapi.Placement) {

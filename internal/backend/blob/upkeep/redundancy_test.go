@@ -213,12 +213,27 @@ func TestCompactionTakesTooLong(t *testing.T) {
 	r.check()
 }
 
-// A copy that is not there yet is nothing to keep, and a tier that is full no reason
-// to wait: what moves makes the room.
+// A tier that takes nothing, not even into its reserve, keeps the copies that it has.
+func TestCompactionWaitsForFullTier(t *testing.T) {
+	r := copiesRig(t, "hot:1,cold:1", map[string]int{"hot": 1, "cold": 1})
+	r.fillSparse(true)
+	mend := r.failing("cold", fsapi.NoSpace)
+	moved := r.always("hot", "cold")
+	if rep := r.gc(upkeep.GCOptions{SkipDelay: true}); rep.Compact.Waiting != 12 || *moved != 0 {
+		t.Fatalf("%+v; %d relocations", rep, *moved)
+	}
+	mend()
+	if rep := r.gc(upkeep.GCOptions{SkipDelay: true}); rep.Compact.Segments != 12 {
+		t.Fatalf("%+v", rep)
+	}
+	r.whole()
+	r.check()
+}
+
+// A copy that is not there yet is nothing to keep.
 func TestCompactionGoesOn(t *testing.T) {
 	for name, fill := range map[string]func(r *rig){
 		"never written": func(r *rig) { r.states("cold", drive.Offline); r.fillSparse(false) },
-		"full":          func(r *rig) { r.fillSparse(true); r.failing("cold", fsapi.NoSpace) },
 		"retired":       func(r *rig) { r.fillSparse(true); r.states("cold", drive.Retired) },
 	} {
 		t.Run(name, func(t *testing.T) {

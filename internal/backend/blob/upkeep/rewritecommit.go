@@ -15,9 +15,7 @@ import (
 
 // requiredTiers are the tiers on which a new segment must have copies before data moves into it.
 type requiredTiers struct {
-	all []string
-	// promised are those of all with buckets, in a volume with ack=remote. They are required even if they are full.
-	promised []string
+	tiers []string
 	// readBack is set if it replaces other segments. Frames of the journal are new data, which no writer reads back.
 	readBack bool
 }
@@ -25,20 +23,19 @@ type requiredTiers struct {
 // commitWhenRedundant gives new segments the redundancy of their sources, and calls commit. called is false if that was not
 // possible: the caller must then discard the segments.
 func (r *rewriter) commitWhenRedundant(ctx context.Context, segs []fsapi.Segment, sources map[fsapi.SegmentID][]fsapi.SegmentID, commit func() error) (called bool, err error) {
-	var matched map[fsapi.SegmentID]requiredTiers
-	for {
-		if matched, called, err = r.tryCommit(ctx, segs, sources, matched, commit); called || err != nil {
+	for checked := false; ; checked = true {
+		required, called, err := r.tryCommit(ctx, segs, sources, checked, commit)
+		if called || err != nil {
 			return called, err
 		}
-		if err := r.copies.matchRedundancy(ctx, segs, matched); err != nil {
+		if err := r.copies.matchRedundancy(ctx, segs, required); err != nil {
 			return false, err
 		}
 	}
 }
 
-// tryCommit returns what the segments require now. It calls commit if they have that, as far as matchRedundancy could
-// give it to them. matched is the last argument of matchRedundancy, or nil before its first call.
-func (r *rewriter) tryCommit(ctx context.Context, segs []fsapi.Segment, sources map[fsapi.SegmentID][]fsapi.SegmentID, matched map[fsapi.SegmentID]requiredTiers, commit func() error) (required map[fsapi.SegmentID]requiredTiers, called bool, err error) {
+// tryCommit returns what the segments require now. It calls commit if they have that, and matchRedundancy has checked them.
+func (r *rewriter) tryCommit(ctx context.Context, segs []fsapi.Segment, sources map[fsapi.SegmentID][]fsapi.SegmentID, checked bool, commit func() error) (required map[fsapi.SegmentID]requiredTiers, called bool, err error) {
 	defer r.copies.commits.begin()()
 	if r.inheritWant { // a relayout may have raised a source's Want since it was read
 		unlock, err := r.copies.wantMu.lock(ctx)
@@ -47,12 +44,11 @@ func (r *rewriter) tryCommit(ctx context.Context, segs []fsapi.Segment, sources 
 		}
 		defer unlock()
 	}
-	if required, err = r.requirements(ctx, segs, sources); err != nil || matched == nil {
+	if required, err = r.requirements(ctx, segs, sources); err != nil || !checked {
 		return required, false, err
 	}
 	for i := range segs {
-		s, need := &segs[i], required[segs[i].ID]
-		if !coversTiers(s, need.promised) || !coversTiers(s, need.all) && !slices.Equal(need.all, matched[s.ID].all) {
+		if !coversTiers(&segs[i], required[segs[i].ID].tiers) {
 			return required, false, nil
 		}
 	}
@@ -89,13 +85,7 @@ func (r *rewriter) requirements(ctx context.Context, segs []fsapi.Segment, sourc
 		}
 		slices.Sort(tiers)
 		isSegment := func(id fsapi.SegmentID) bool { return !id.IsJournal() }
-		need := requiredTiers{all: slices.Compact(tiers), readBack: slices.ContainsFunc(sources[segs[i].ID], isSegment)}
-		for _, tier := range need.all {
-			if remote && isBucketTier(r.copies.o.Drives, tier) {
-				need.promised = append(need.promised, tier)
-			}
-		}
-		required[segs[i].ID] = need
+		required[segs[i].ID] = requiredTiers{tiers: slices.Compact(tiers), readBack: slices.ContainsFunc(sources[segs[i].ID], isSegment)}
 	}
 	return required, nil
 }
