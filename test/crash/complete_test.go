@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"path"
 	"slices"
@@ -149,14 +150,24 @@ func (r *lagRig) gc(now bool) upkeep.CollectReport {
 // fire returns the store as it is recovered from the NAS alone, after that has got all metadata. It checks that nothing is lost.
 func (r *lagRig) fire() *lagRig {
 	r.t.Helper()
+	return r.fireSparing(nasPath)
+}
+
+// fireSparing is fire for other drives.
+func (r *lagRig) fireSparing(paths ...string) *lagRig {
+	r.t.Helper()
 	r.must(r.Backups.Update(r.ctx))
 	left := &lagRig{t: r.t, ctx: r.ctx, o: r.o, rng: r.rng, disk: r.disk.CrashClone(rand.New(rand.NewPCG(1, 1)), osfstest.CrashKeep)}
 	r.must(errors.Join(left.disk.RemoveAll(hotPath), left.disk.RemoveAll(metaDir)))
-	left.o.Config.Drives, left.o.Machine.FS = r.o.Config.Drives[1:], left.disk
+	left.o.Config.Drives, left.o.Machine.FS = r.o.Config.Drives[len(r.o.Config.Drives)-1:], left.disk
+	if !slices.Contains(paths, nasPath) {
+		r.must(left.disk.RemoveAll(nasPath))
+		left.o.Config.Drives = nil
+	}
 	left.o.Machine.DiskOf = path.Base
-	req := recovery.RebuildRequest{From: []string{nasPath}, Machine: left.o.Machine, ServerGone: true, Notify: func(text string) { r.t.Log(text) }}
+	req := recovery.RebuildRequest{From: paths, Machine: left.o.Machine, ServerGone: true, Notify: func(text string) { r.t.Log(text) }}
 	r.must(recovery.Rebuild(r.ctx, teststore.Opener(left.o), left.o.Config, req, func(e api.FsckEvent) error {
-		if e.Problem != "" && !strings.HasPrefix(e.Problem, "drive disk") {
+		if e.Problem != "" && !strings.HasPrefix(e.Problem, "drive disk") && !strings.HasPrefix(e.Problem, "drive nas-old") {
 			r.t.Errorf("the recovery reports: %+v", e)
 		}
 		return nil
@@ -344,4 +355,126 @@ func TestFullTierGivesPointUp(t *testing.T) {
 	}
 	r.gc(false)
 	r.settle()
+}
+
+// A NAS is let go only when its successor has the metadata and can restore the complete point.
+func TestEmptiedDriveStaysUntilAnotherCanRestore(t *testing.T) {
+	t.Parallel()
+	r := newLagRig(t)
+	db := r.write("db", large)
+	r.settle()
+	r.write("db", large)
+	r.Backups.NewEpoch("the successor begins with a checkpoint that is later than the point")
+	r.must(r.Backups.Update(r.ctx))
+	old := r.Drives.ByName("nas")
+	by, err := r.DriveManager.Replace(r.ctx, old, api.DriveReplace{Path: nasPath + "2", SameDisk: true}, 0)
+	r.must(err)
+	r.must(r.Meta.Segments(r.ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
+		r.must(r.Upkeep.MoveOff(r.ctx, s.ID, old, by))
+		return true
+	}))
+	if err := r.Upkeep.CheckHandover(r.ctx, old); !errors.Is(err, fsapi.Busy) {
+		t.Fatalf("only the old drive can restore the point, and it may go: %v", err)
+	}
+	if p := r.advance(); p.At.IsZero() {
+		t.Errorf("the point holds while the old drive is there, but it is %+v", p)
+	}
+	r.fireSparing(nasPath, nasPath+"2").has(map[string][]byte{"db": db})
+
+	db = r.write("db", large)
+	r.settle()
+	r.must(r.Upkeep.CheckHandover(r.ctx, old))
+	r.write("db", large)
+	r.fireSparing(nasPath + "2").has(map[string][]byte{"db": db})
+}
+
+// Status names no point that has left with a drive.
+func TestPointLeavesWithItsDrive(t *testing.T) {
+	t.Parallel()
+	r := newLagRig(t)
+	r.settle()
+	r.write("db", large)
+	r.Backups.NewEpoch("the other drive begins with a checkpoint that is later than the point")
+	r.must(r.Backups.Update(r.ctx))
+	_, err := r.DriveManager.Add(r.ctx, api.DriveAdd{Name: "other", Path: nasPath + "2", Tier: "cold"})
+	r.must(err)
+	_, err = r.DriveManager.Forget(r.ctx, r.Drives.ByName("nas"))
+	r.must(err)
+	if p := r.advance(); !p.At.IsZero() {
+		t.Errorf("no drive can restore the point %+v", p)
+	}
+	r.settle()
+}
+
+// Compaction uses the reserve of a full NAS, and does not leave old data with fewer copies.
+func TestCompactionKeepsCopiesOnFullTier(t *testing.T) {
+	t.Parallel()
+	const size = 4 << 20
+	r := newLagRig(t, func(c *config.Config) { c.Drives[1].Quota, c.GC.Delay = 3*size, 1 })
+	r.write("film", 2*size)
+	r.settle()
+	a, err := r.lookup("film")
+	r.must(err)
+	_, err = r.Local.Setattr(r.ctx, fsapi.Root, a.Ino, vfs.SetAttr{Size: new(int64(size / 2))})
+	r.must(err)
+	for i := 0; len(r.pending()) == 0; i++ { // fills the NAS
+		r.write(fmt.Sprint("photo", i), large)
+		for _, id := range r.pending() {
+			_ = r.Upkeep.CompleteCopies(r.ctx, id) // it stays pending if it does not fit
+		}
+	}
+	waiting := r.pending()
+	r.gc(false)
+	report, err := r.Upkeep.Compact(r.ctx, false)
+	if r.must(err); report.Segments == 0 {
+		t.Errorf("the reserve was not used: %+v", report)
+	}
+	if now := r.pending(); !slices.Equal(now, waiting) {
+		t.Errorf("before the compaction, %v lacked a copy, and now %v", waiting, now)
+	}
+}
+
+// A point says nothing of the files that a later policy brings to its tier.
+func TestPointIsPartialAfterChangeOfPolicy(t *testing.T) {
+	t.Parallel()
+	r := newLagRig(t)
+	scratch, err := r.Local.Mknod(r.ctx, fsapi.Root, fsapi.RootIno, "scratch", vfs.NewNode{Type: fsapi.TypeDirectory, Mode: 0o755})
+	r.must(err)
+	p, err := policy.Parse("copies=hot:1")
+	r.must(err)
+	r.must(r.Local.SetPolicy(r.ctx, fsapi.Root, scratch.Ino, p))
+	move := func(from, to fsapi.Ino) {
+		r.must(r.Local.Rename(r.ctx, fsapi.Root, from, "db", to, "db", 0))
+		r.write("note", 1)
+		r.must(r.Upkeep.Points.Advance(r.ctx)) // it applies the policy first
+	}
+	db := r.write("db", large)
+	move(fsapi.RootIno, scratch.Ino)
+	r.settle()
+
+	if move(scratch.Ino, fsapi.RootIno); len(r.pending()) == 0 {
+		t.Fatal("the file lacks no copy")
+	}
+	r.must(r.Close(r.ctx)) // no round is running then
+	r.open()
+	r.must(r.Backups.Update(r.ctx))
+	if list, err := r.Upkeep.Points.Status(r.ctx); err != nil || len(list) != 1 || !list[0].Partial {
+		t.Fatalf("the NAS lacks the file, and the point is %+v: %v", list, err)
+	}
+	r.settle()
+	r.fire().has(map[string][]byte{"db": db})
+}
+
+// A NAS that took all writes has a point before the first one goes to a new disk.
+func TestPointPrecedesNewFirstTier(t *testing.T) {
+	t.Parallel()
+	r := newLagRig(t, func(c *config.Config) { c.Volume.Policy, c.Drives = "copies=cold:1 trash=off", c.Drives[1:] })
+	db := r.write("db", large)
+	_, err := r.DriveManager.Add(r.ctx, api.DriveAdd{Name: "disk", Path: hotPath, Tier: "hot"})
+	r.must(err)
+	p, err := policy.Parse("copies=hot:1,cold:1")
+	r.must(err)
+	r.must(r.Local.SetPolicy(r.ctx, fsapi.Root, fsapi.RootIno, p))
+	r.write("db", large)
+	r.fire().has(map[string][]byte{"db": db})
 }

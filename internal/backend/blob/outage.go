@@ -17,7 +17,8 @@ import (
 // set is used.
 func (s *DriveSet) SetExpected(list func(tier string) []drive.Info) { s.expected = list }
 
-// unavailable returns the expected drives of a tier that take no segments now.
+// unavailable returns the expected drives of a tier that take no segments now. One that is withheld comes back, or gets a
+// successor.
 func (s *DriveSet) unavailable(tier string) (list []drive.Info) {
 	if s.expected != nil {
 		list = s.expected(tier)
@@ -30,7 +31,7 @@ func (s *DriveSet) unavailable(tier string) (list []drive.Info) {
 	}
 	return slices.DeleteFunc(list, func(i drive.Info) bool {
 		st := s.State(i.ID)
-		return st != drive.Suspect && st != drive.Offline
+		return st != drive.Suspect && st != drive.Offline && !s.Withheld(i.ID)
 	})
 }
 

@@ -153,6 +153,9 @@ func (h *Drives) retire(ctx context.Context, req api.DriveRemove) (d api.Drive, 
 // forget forgets a drive at an operator's request, and keeps its node from adding it again. It first copies its quarantined
 // data to other drives, and passes what remains to confirm.
 func (h *Drives) forget(ctx context.Context, id fsapi.DriveID, req api.DriveRemove, confirm func(losses []string) error) (api.Drive, error) {
+	if err := h.upkeep.CheckHandover(ctx, id); err != nil && !req.AcceptLoss {
+		return api.Drive{}, fsapi.Errorf(fsapi.KindOf(err), "drive %s is still needed: %w. Try again later, or add --lose to remove it all the same", req.Name, err)
+	}
 	left, err := h.upkeep.EvacuateQuarantine(ctx, id)
 	if err != nil && !req.AcceptLoss {
 		return api.Drive{}, err

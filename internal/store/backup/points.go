@@ -17,11 +17,11 @@ func (b *Manager) Epoch() uint64 { return b.Status().Epoch }
 
 // Restores implements upkeep.MetadataCopies.
 func (b *Manager) Restores(ctx context.Context, id fsapi.DriveID, epoch uint64, seq kv.Seq) error {
-	s, onDrives := b.copies.(*checkpoint.Shipper)
+	s := b.shipper()
 	switch {
-	case b.o.Shared != nil:
-		return fsapi.Errorf(fsapi.NotSupported, "the metadata is in a bucket or in TiKV")
-	case !onDrives || !slices.ContainsFunc(b.Status().Drives, func(d checkpoint.DriveStatus) bool { return d.ID == id }):
+	case b.o.Drives.IsSparedCopy(id):
+		return fsapi.Errorf(fsapi.NotSupported, "the drive is in the bucket of the metadata")
+	case s == nil || !slices.ContainsFunc(b.Status().Drives, func(d checkpoint.DriveStatus) bool { return d.ID == id }):
 		return fsapi.Errorf(fsapi.Busy, "drive %v gets no copy of the metadata now", id)
 	}
 	return s.Restores(ctx, id, checkpoint.Position{Epoch: epoch, Seq: seq})

@@ -39,7 +39,7 @@ type Place struct {
 	Disk, Domain string
 	// InData says that the place is inside the data directory of Node.
 	InData bool
-	// InEngineBucket says that the place is a drive in the bucket of KindMetadata, and so gets no copy of the metadata.
+	// InEngineBucket says that the place is a drive in the bucket of KindMetadata, and so is no place to recover that from.
 	InEngineBucket bool
 	// Drive reads a drive or backup place; nil: it is unreachable now.
 	Drive drive.Drive

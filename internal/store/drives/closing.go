@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/drive/watch"
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store/datadir"
@@ -115,7 +116,7 @@ func (p *CloseProbe) warnBehind(st checkpoint.Status) {
 		}
 	}
 	for _, rec := range t.records() {
-		if t.inEngineBucket(rec.ID) || rec.Spindown || t.GivenUp(rec.Name) { // it holds no metadata backup
+		if t.IsSparedCopy(rec.ID) || rec.Spindown || t.GivenUp(rec.Name) { // it holds no metadata backup
 			continue
 		}
 		t.mu.Lock()
@@ -223,7 +224,8 @@ func (p *CloseProbe) probe(ctx context.Context, d drive.Drive) error {
 }
 
 // BackupDrives returns the drives that hold metadata backups. Drives that spin down or are retired
-// are left out unless there is no other, and those in the engine's own bucket always.
+// are left out unless there is no other, and those in the engine's own bucket unless their data lags behind
+// that of a hotter drive: the engine has no history in which to find their complete point (D34).
 func (t *Table) BackupDrives() []drive.Drive {
 	all := t.Guard.Claimed()
 	var awake []drive.Drive
@@ -235,13 +237,17 @@ func (t *Table) BackupDrives() []drive.Drive {
 	if len(awake) == 0 {
 		awake = all
 	}
-	return slices.DeleteFunc(awake, func(d drive.Drive) bool { return t.inEngineBucket(d.Info().ID) })
+	return slices.DeleteFunc(awake, func(d drive.Drive) bool { return t.IsSparedCopy(d.Info().ID) })
 }
 
-func (t *Table) inEngineBucket(id fsapi.DriveID) bool {
-	if !t.o.Node.Config.Engine.Bucket() {
+// IsSparedCopy reports whether a drive gets no copy of the metadata because it is in the engine's bucket.
+func (t *Table) IsSparedCopy(id fsapi.DriveID) bool {
+	engine := &t.o.Node.Config.Engine
+	if !engine.Bucket() {
 		return false
 	}
 	rec, known := t.Record(id)
-	return !known || InEngineBucket(t.o.Node.Config.Engine.URL, rec.Where)
+	return !known || InEngineBucket(engine.URL, rec.Where) && !slices.ContainsFunc(t.records(), func(o meta.DriveRecord) bool {
+		return fsapi.TierRank(o.Tier) < fsapi.TierRank(rec.Tier) && !InEngineBucket(engine.URL, o.Where)
+	})
 }

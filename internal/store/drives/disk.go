@@ -47,7 +47,7 @@ func BucketPlace(where string) string {
 }
 
 // InEngineBucket reports whether the drive at where is in the same bucket as the metadata at engineURL, which may be that of any
-// engine. Such a drive gets no copy of the metadata, since that would be lost with the bucket, too.
+// engine. A copy of the metadata on such a drive would be lost with the bucket, too.
 func InEngineBucket(engineURL, where string) bool {
 	if engineURL == "" || !IsURL(where) {
 		return false

@@ -157,7 +157,7 @@ func (m *Manager) setAside(ctx context.Context, rec meta.DriveRecord, d drive.Dr
 
 // keepAbandoned keeps this store's own metadata and keys on a drive, if they may be of another history.
 func (m *Manager) keepAbandoned(ctx context.Context, rec meta.DriveRecord, d drive.Drive, h handover) error {
-	if !h.Forced || InEngineBucket(m.n.Config.Engine.URL, rec.Where) { // nothing replaces the metadata on such a drive
+	if !h.Forced || InEngineBucket(m.n.Config.Engine.URL, rec.Where) && m.Table.IsSparedCopy(rec.ID) { // nothing replaces the metadata on such a drive
 		return nil
 	}
 	if h.Unmerged {

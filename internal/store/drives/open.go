@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -67,6 +68,10 @@ func (m *Manager) Add(ctx context.Context, req api.DriveAdd) (fsapi.DriveID, err
 	m.Changed()
 	if req.TakeOver {
 		m.tookOver(rec)
+	}
+	colder := func(o meta.DriveRecord) bool { return fsapi.TierRank(o.Tier) > fsapi.TierRank(rec.Tier) }
+	if m.upkeep != nil && slices.ContainsFunc(m.Table.records(), colder) {
+		_ = m.upkeep.Points.MarkFirst(ctx) // upkeep tries again, and reports the error
 	}
 	m.Table.Versioning.query(ctx, rec.ID)
 	return rec.ID, nil

@@ -120,15 +120,14 @@ func (m *Manager) Replace(ctx context.Context, id fsapi.DriveID, req api.DriveRe
 		m.n.Log.Warn("the next start will say that a drive differs from the configuration", "drive", rec.Name, "err", err)
 	}
 	m.Table.mu.Lock()
-	m.Table.recs[id] = leaving // it stays open as it is, for its readers
+	m.Table.recs[id] = leaving    // it stays open as it is, for its readers
+	beginOpenLocked(m.Table, rec) // in the same step, or writers would find a tier without drives
 	m.Table.mu.Unlock()
 	_, dead := m.Table.Capacity(ctx, id)
 	// An open bucket does not notice that it was emptied and is the new drive now; opening it again does.
 	sameBucket := old.Kind == KindBucket && rec.Kind == KindBucket && PlaceOf(&old).Disk == PlaceOf(&rec).Disk
 	if dead != nil || sameBucket {
-		if err := m.drop(id); err != nil && !errors.Is(err, fsapi.NotExist) {
-			return 0, err
-		}
+		closeForReopening(m, leaving)
 	}
 	if err := m.Table.Set.SetState(id, drive.Draining); errors.Is(err, fsapi.NotExist) {
 		_ = m.startWithin(ctx, leaving, ProbeTimeout) // it may be dead: the table says so

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -186,10 +187,13 @@ func (r *RemoteAck) inBucket(seq kv.Seq) bool {
 		return r.o.Engine.DurableSeq() >= seq
 	}
 	st := r.o.Backups.Status()
-	for _, d := range st.Drives {
-		if st.HasBase && !d.Behind && d.Seq >= seq && r.o.Drives.Kind(d.ID) == drives.KindBucket {
-			return true
-		}
+	buckets := slices.DeleteFunc(st.Drives, func(d checkpoint.DriveStatus) bool { return r.o.Drives.Kind(d.ID) != drives.KindBucket })
+	leaves := func(d checkpoint.DriveStatus) bool {
+		rec, _ := r.o.Drives.Record(d.ID)
+		return drives.WantedState(rec).Leaving()
 	}
-	return false
+	if staying := slices.DeleteFunc(slices.Clone(buckets), leaves); len(staying) > 0 { // the others may be gone in a moment
+		buckets = staying
+	}
+	return st.HasBase && slices.ContainsFunc(buckets, func(d checkpoint.DriveStatus) bool { return !d.Behind && d.Seq >= seq })
 }

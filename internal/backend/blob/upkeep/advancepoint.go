@@ -108,7 +108,7 @@ func (a *PointAdvancer) advance(ctx context.Context, changes bool) error {
 		case !slices.Contains(idle, tier) || t.round != nil:
 		case due(tier, t):
 			changed = true
-		case flushed != nil && a.isCurrent(t) && t.points[last].confirmed:
+		case flushed != nil && a.isCurrent(t) && t.points[last].confirmed():
 			t.points[last].Time, t.progress = flushed.at, a.o.Clock.Now()
 		}
 		return nil
@@ -117,6 +117,25 @@ func (a *PointAdvancer) advance(ctx context.Context, changes bool) error {
 		return err
 	}
 	return a.begin(ctx, flushed, due)
+}
+
+// firstMarkWait bounds how long MarkFirst waits for the garbage collector.
+const firstMarkWait = 10 * time.Second
+
+// MarkFirst begins the first round of the tiers that have just begun to lag. Call it when a drive is added: a tier that took all
+// writes so far is complete now, and must have that on record before a policy sends them to a hotter one.
+func (a *PointAdvancer) MarkFirst(ctx context.Context) error {
+	if a.o.MetadataCopies == nil || a.o.MetadataCopies.Epoch() == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, firstMarkWait)
+	defer cancel()
+	unlock, err := a.collector.mu.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	return a.points.begin(ctx, nil, func(_ string, t *tierPoints) bool { return len(t.points) == 0 && !t.gaveUp })
 }
 
 // Renew moves the points past the last batch, as far as that needs no data to be copied.
@@ -140,8 +159,10 @@ func (a *PointAdvancer) idleTiers(ctx context.Context) (idle []string, err error
 			return err
 		case !lags:
 			return a.points.forget(ctx, tier, t)
-		case len(t.points) > 0 && t.points[0].confirmed && errors.Is(a.points.checkPoint(ctx, tier, &t.points[0]), fsapi.NotExist):
-			t.points, t.settled = t.points[1:], false
+		case len(t.points) > 0 && t.points[0].confirmed():
+			if _, err := a.points.checkPoint(ctx, a.points.drivesOf(tier), &t.points[0]); errors.Is(err, fsapi.NotExist) {
+				t.points, t.settled = t.points[1:], false
+			}
 		}
 		if t.round == nil {
 			idle = append(idle, tier)
@@ -237,7 +258,7 @@ func (a *PointAdvancer) Status(ctx context.Context) (list []PointStatus, err err
 			continue
 		}
 		st := PointStatus{Tier: tier, GaveUp: t.gaveUp, Partial: len(rechecks) > 0 || t.round != nil && t.round.backfills}
-		if len(t.points) > 0 && t.points[0].confirmed {
+		if len(t.points) > 0 && t.points[0].confirmed() {
 			st.At, st.Partial = t.points[0].Time, st.Partial || t.points[0].Partial
 		}
 		timeout := stuckAfter + a.o.UploadAge

@@ -144,7 +144,7 @@ func (gc *collector) hurryPoints(ctx context.Context, seq meta.Seq) error {
 	}
 	for tier, t := range gc.points.view() {
 		reachable := slices.ContainsFunc(gc.points.drivesOf(tier), func(id fsapi.DriveID) bool { return gc.o.Drives.State(id).Readable() })
-		if n := len(t.points); reachable && n > 0 && !t.points[n-1].confirmed {
+		if n := len(t.points); reachable && n > 0 && !t.points[n-1].confirmed() {
 			gc.lag.update(ctx, uint64(t.points[n-1].record))
 		}
 	}

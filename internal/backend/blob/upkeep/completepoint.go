@@ -35,10 +35,12 @@ type tierPoints struct {
 type point struct {
 	meta.CompletePoint
 	// after is a batch that the state is certainly not older than. That is 0 after a start, since a restore numbers the batches again.
-	after     meta.Seq
-	record    meta.Seq // a batch that has its record
-	confirmed bool
+	after  meta.Seq
+	record meta.Seq      // a batch that has its record
+	on     fsapi.DriveID // a drive that has been seen to restore it; 0: none
 }
+
+func (p *point) confirmed() bool { return p.on != 0 }
 
 // round is a marked state whose data is being copied.
 type round struct {
@@ -168,47 +170,80 @@ func (k *pointKeeper) lags(ctx context.Context, tier string) (bool, error) {
 // step ends the rounds that have nothing left to copy, and confirms the points that the drives have. It calls no drive.
 func (k *pointKeeper) step(ctx context.Context) error {
 	return k.change(ctx, func(tier string, t *tierPoints) error {
-		k.confirm(ctx, tier, t)
+		if err := k.confirm(ctx, tier, t); err != nil {
+			return err
+		}
 		return k.continueRound(ctx, tier, t)
 	})
 }
 
-// confirm makes the newest point that a drive of the tier can restore the first one. It drops those that none ever will.
-func (k *pointKeeper) confirm(ctx context.Context, tier string, t *tierPoints) {
-	for i := len(t.points) - 1; i >= 0 && !t.points[i].confirmed; i-- {
-		switch err := k.checkPoint(ctx, tier, &t.points[i]); {
+// confirm makes the newest point that a staying drive of the tier can restore the first one. It drops those that none ever will.
+func (k *pointKeeper) confirm(ctx context.Context, tier string, t *tierPoints) error {
+	if len(t.points) == 0 {
+		return nil
+	}
+	recs, err := k.o.Meta.Drives(ctx)
+	if err != nil {
+		return err
+	}
+	ids := k.staying(recs, tier)
+	if len(ids) == 0 {
+		ids = k.drivesOf(tier)
+	}
+	for i := len(t.points) - 1; i >= 0 && !slices.Contains(ids, t.points[i].on); i-- {
+		p := &t.points[i]
+		if !slices.ContainsFunc(recs, func(rec meta.DriveRecord) bool { return rec.ID == p.on }) {
+			p.on = 0
+		}
+		switch on, err := k.checkPoint(ctx, ids, p); {
 		case err == nil:
-			t.points[i].confirmed = true
+			p.on = on
 			t.points, t.gaveUp, t.progress = t.points[i:], false, k.o.Clock.Now()
-			return
-		case errors.Is(err, fsapi.NotExist): // the drives were so far behind that they went on from a later checkpoint
+			return nil
+		case errors.Is(err, fsapi.NotExist): // they are new, or were far behind, and went on from a later checkpoint
 			t.settled = t.settled && (t.round != nil || i < len(t.points)-1)
-			t.points = slices.Delete(t.points, i, i+1)
+			if !p.confirmed() { // otherwise it holds as long as the leaving drive is there
+				t.points = slices.Delete(t.points, i, i+1)
+			}
 		}
 	}
+	return nil
 }
 
-// checkPoint returns nil if a drive of a tier has the record of a point, and can restore it. It returns fsapi.NotExist if
-// all have the record, and none can.
-func (k *pointKeeper) checkPoint(ctx context.Context, tier string, p *point) error {
-	copies, ids := k.o.MetadataCopies, k.drivesOf(tier)
-	missed := 0
+// staying returns the drives of a tier that are not being emptied, reachable or not.
+func (k *pointKeeper) staying(recs []meta.DriveRecord, tier string) (ids []fsapi.DriveID) {
+	for _, rec := range recs {
+		leaving := k.o.Drives.State(rec.ID).Leaving() || k.o.Leaving != nil && k.o.Leaving(rec.ID)
+		if rec.Tier == tier && !leaving {
+			ids = append(ids, rec.ID)
+		}
+	}
+	return ids
+}
+
+// checkPoint returns one of some drives that has the record of a point, and can restore it. It returns fsapi.NotExist if
+// all that are open have the record, and none can.
+func (k *pointKeeper) checkPoint(ctx context.Context, ids []fsapi.DriveID, p *point) (fsapi.DriveID, error) {
+	copies, open, missed := k.o.MetadataCopies, 0, 0
 	for _, id := range ids {
-		if copies.Lacks(id, uint64(p.record)) != nil {
+		if _, err := k.o.Drives.Drive(id); err != nil {
+			continue
+		}
+		if open++; copies.Lacks(id, uint64(p.record)) != nil {
 			continue
 		}
 		err := copies.Restores(ctx, id, p.Epoch, p.Seq)
 		if err == nil {
-			return nil
+			return id, nil
 		}
 		if errors.Is(err, fsapi.NotExist) {
 			missed++
 		}
 	}
-	if missed > 0 && missed == len(ids) {
-		return fsapi.NotExist
+	if missed > 0 && missed == open {
+		return 0, fsapi.NotExist
 	}
-	return fsapi.Busy
+	return 0, fsapi.Busy
 }
 
 // continueRound passes over the segments that have their copy, and records the point after the last. It abandons a round that
@@ -311,6 +346,25 @@ func (k *pointKeeper) forget(ctx context.Context, tier string, t *tierPoints) er
 	return nil
 }
 
+// markPartial records that the points and rounds so far were made under other policies, and so may lack files that the present
+// ones cover. It asks for a further round.
+func (k *pointKeeper) markPartial(ctx context.Context) error {
+	return k.change(ctx, func(tier string, t *tierPoints) (err error) {
+		if t.settled = false; t.round != nil {
+			r := *t.round
+			r.Partial, t.round = true, &r
+		}
+		if !slices.ContainsFunc(t.points, func(p point) bool { return !p.Partial }) {
+			return nil
+		}
+		for i := range t.points {
+			t.points[i].Partial = true
+		}
+		_, err = k.store(ctx, tier, t)
+		return err
+	})
+}
+
 // mark marks a batch, and returns it with segments that it certainly does not need.
 func (k *pointKeeper) mark(ctx context.Context) (p *meta.CompletePoint, dead map[fsapi.SegmentID]bool, err error) {
 	dead = map[fsapi.SegmentID]bool{}
@@ -366,7 +420,7 @@ func (k *pointKeeper) needs(tier string, deadAt meta.Seq) bool {
 	all := k.view()
 	for _, hotter := range slices.Backward(fsapi.Tiers()[:fsapi.TierRank(tier)+1]) {
 		switch t := all[hotter]; {
-		case len(t.points) > 0 && t.points[0].confirmed:
+		case len(t.points) > 0 && t.points[0].confirmed():
 			return t.points[0].after < deadAt
 		case len(t.points) > 0 && t.points[0].after < deadAt, t.round != nil && t.round.Seq < deadAt:
 			return true
@@ -379,7 +433,7 @@ func (k *pointKeeper) needs(tier string, deadAt meta.Seq) bool {
 // recordedIn returns a batch that has the record of the confirmed point of a drive's tier; 0 if there is none.
 func (k *pointKeeper) recordedIn(id fsapi.DriveID) meta.Seq {
 	if d, err := k.o.Drives.Drive(id); err == nil {
-		if t := k.view()[d.Info().Tier]; len(t.points) > 0 && t.points[0].confirmed && t.points[0].after > 0 {
+		if t := k.view()[d.Info().Tier]; len(t.points) > 0 && t.points[0].confirmed() && t.points[0].after > 0 {
 			return t.points[0].record
 		}
 	}

@@ -122,7 +122,8 @@ type pointKeeper struct {
 
 	mu sync.Mutex
 	// tiers is replaced, never changed in place; nil: not loaded yet. Guarded by mu.
-	tiers map[string]tierPoints
+	tiers   map[string]tierPoints
+	emptied map[fsapi.DriveID]meta.Seq // see emptiedAt; guarded by mu
 }
 
 // collector is the garbage collector. It deletes only data that is proven dead (deletion fails closed, D4).
@@ -242,7 +243,7 @@ func newComponents(o Options) *Upkeep {
 	u.scrubber = &scrubber{sharedState: m, copies: u.copyManager, compactor: u.compactor, mu: newStepMutex()}
 	defrag := &defragmenter{sharedState: m, copies: u.copyManager, compactor: u.compactor, surveyMu: newStepMutex()}
 	u.collector = &collector{sharedState: m, copies: u.copyManager, successors: successorChecker{copies: u.copyManager}, lag: lagGuard{o: &m.o, deadAt: map[fsapi.SegmentID]uint64{}}, compactor: u.compactor, defrag: defrag, mu: newStepMutex()}
-	u.points = &pointKeeper{sharedState: m, copies: u.copyManager, stepMu: newStepMutex()}
+	u.points = &pointKeeper{sharedState: m, copies: u.copyManager, stepMu: newStepMutex(), emptied: map[fsapi.DriveID]meta.Seq{}}
 	u.lag.points = u.points
 	u.dueMu, u.sweepMu = newStepMutex(), newStepMutex()
 	u.reencryptor = &reencryptor{sharedState: m, copies: u.copyManager, packer: u.journalPacker, compactor: u.compactor, collector: u.collector, mu: newStepMutex(), lastCounts: map[fsapi.VolumeID]keyUseCount{}, unusedAt: map[keyID]meta.Seq{}}

@@ -301,7 +301,21 @@ func (u *rechecker) relayoutRecords(ctx context.Context, vol fsapi.VolumeID, lis
 			return err
 		}
 	}
-	err = u.o.Meta.ClearRechecks(ctx, vol, list, meta.ClaimedByQueue)
-	u.copier.WakeQueue()
-	return err
+	return u.migrator.clearRechecks(ctx, vol, list, meta.ClaimedByQueue)
+}
+
+// clearRechecks deletes records whose files now want the right copies. While they existed, no complete point counted for all
+// files. From now on, the points must say that themselves.
+func (mg *migrator) clearRechecks(ctx context.Context, vol fsapi.VolumeID, list []meta.Recheck, by meta.Claimant) error {
+	defer mg.copier.WakeQueue()
+	if len(list) == 0 {
+		return nil
+	}
+	if err := mg.collector.points.markPartial(ctx); err != nil {
+		return err
+	}
+	if err := mg.o.Meta.ClearRechecks(ctx, vol, list, by); err != nil {
+		return err
+	}
+	return mg.collector.points.markPartial(ctx) // a round that has just begun is partial, and needs a successor
 }

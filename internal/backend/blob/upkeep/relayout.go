@@ -112,10 +112,12 @@ type relayoutRun struct {
 	cursor   []byte      // of the last step
 	stats    struct{ changed, moved, kept int }
 
-	withRetained bool // include the trash and snapshots; too costly for each moved file
+	withRetained  bool // include the trash and snapshots; too costly for each moved file
+	policyChanged bool // a change of policy may be the reason for this run
 
 	guard   *meta.CopyGuard    // opened before reading anything that is acted on
 	recheck map[fsapi.Ino]bool // files to check again later
+	raced   bool               // recheckLater was called
 
 	snapshotsOf fsapi.Ino        // the last file that guard was asked about
 	inSnapshots []fsapi.CopySpec // its answer
@@ -140,12 +142,12 @@ func (mg *migrator) runRelayout(ctx context.Context, t *job.Task) error {
 	resumed := len(c) > 0
 	own := []meta.Recheck{{Volume: vol, Ino: root}, {Volume: vol, Ino: root, IsTree: true}}
 	tracked := resumed // the metadata records moved files
-	if !resumed {
-		claimed, err := mg.o.Meta.ClaimRechecks(ctx, vol, own, meta.ClaimedByJob)
-		if err != nil {
+	if l.policyChanged = resumed; !resumed {
+		if own, err = mg.o.Meta.ClaimRechecks(ctx, vol, own, meta.ClaimedByJob); err != nil {
 			return ignoreDeleted(err)
 		}
-		tracked = slices.ContainsFunc(claimed, func(r meta.Recheck) bool { return r.IsTree })
+		tracked = slices.ContainsFunc(own, func(r meta.Recheck) bool { return r.IsTree })
+		l.policyChanged = slices.ContainsFunc(own, func(r meta.Recheck) bool { return r.PolicyChanged })
 	}
 	for l.pass < maxPasses {
 		if err := mg.o.FlushVolume(ctx, vol); err != nil && ctx.Err() == nil { // data flushed later is checked then
@@ -176,8 +178,7 @@ func (mg *migrator) runRelayout(ctx context.Context, t *job.Task) error {
 			mg.o.Log.Warn("the segments that a relayout emptied are collected later", "volume", vol, "err", err)
 		}
 	}
-	err = mg.o.Meta.ClearRechecks(ctx, vol, own, meta.ClaimedByJob)
-	mg.copier.WakeQueue()
+	err = mg.clearRechecks(ctx, vol, own, meta.ClaimedByJob)
 	if l.stats.changed+l.stats.moved > 0 {
 		mg.copier.drives.retryFailedJobs() // a drive that could not be emptied may have less to move now
 	}
@@ -272,7 +273,7 @@ func (r *relayoutRun) recheckLater(ino fsapi.Ino) {
 	if r.recheck == nil {
 		r.recheck = map[fsapi.Ino]bool{}
 	}
-	r.recheck[ino] = true
+	r.recheck[ino], r.raced = true, true
 }
 
 // reportProgress calls Advance, without counting repeated walks twice.
@@ -623,8 +624,12 @@ func (r *relayoutRun) rewritePhase(ctx context.Context, after []byte) error {
 		}
 		return ctx.Err()
 	})
-	if err == nil && r.withRetained {
-		err = r.rewriteRetained(ctx, h, func() error { return step(false) })
+	for pass, again := 0, r.withRetained; err == nil && again && pass < maxPasses; pass++ { // a meta.Recheck finds only linked files
+		r.raced = false
+		if err = r.rewriteRetained(ctx, h, func() error { return step(false) }); err == nil {
+			err = r.flush(ctx, h)
+		}
+		again = r.raced
 	}
 	if err != nil {
 		return err

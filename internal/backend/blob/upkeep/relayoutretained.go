@@ -13,12 +13,13 @@ import (
 func (r *relayoutRun) rewriteRetained(ctx context.Context, h *rewriterSet, step func() error) error {
 	pages := 0
 	return r.migrator.o.Meta.DetachedChunks(ctx, r.vol, r.roots[0], func(p *meta.FileChunks) error {
+		refs := refsIn(p)
 		for i := range p.Extents {
 			e := &p.Extents[i]
 			if c, first := p.Chunks[e.Chunk]; first {
 				delete(p.Chunks, c.ID)
 				use := chunkUse{ino: p.Ino, off: max(0, e.Off-int64(e.ChunkOff)), want: p.Copies}
-				if err := r.rewriteRetainedChunk(ctx, h, use, c.Chunk); err != nil {
+				if err := r.rewriteRetainedChunk(ctx, h, use, c.Chunk, r.policyChanged || refs[c.ID] == c.Refs); err != nil {
 					return err
 				}
 			}
@@ -33,8 +34,9 @@ func (r *relayoutRun) rewriteRetained(ctx context.Context, h *rewriterSet, step 
 	})
 }
 
-// rewriteRetainedChunk only adds copies. It does not rewrite a chunk merely to pin an evictable copy.
-func (r *relayoutRun) rewriteRetainedChunk(ctx context.Context, h *rewriterSet, use chunkUse, c fsapi.Chunk) error {
+// rewriteRetainedChunk only adds copies. It pins an evictable one only with pin: a release may have made it evictable for a
+// live file that shares it, and the two must not take turns every week.
+func (r *relayoutRun) rewriteRetainedChunk(ctx context.Context, h *rewriterSet, use chunkUse, c fsapi.Chunk, pin bool) error {
 	if at := c.Loc.Segment; !at.IsZero() && !at.IsJournal() {
 		have, err := h.segmentWant(ctx, at)
 		if ignoreNotExist(err) != nil {
@@ -42,7 +44,7 @@ func (r *relayoutRun) rewriteRetainedChunk(ctx context.Context, h *rewriterSet, 
 		}
 		pinned := slices.Clone(have)
 		for i := range pinned {
-			pinned[i].Evictable = false
+			pinned[i].Evictable = pinned[i].Evictable && pin
 		}
 		lasting := slices.DeleteFunc(slices.Clone(use.want), func(w fsapi.CopySpec) bool { return w.Evictable })
 		if fsapi.Covers(pinned, lasting) {

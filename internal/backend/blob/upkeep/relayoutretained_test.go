@@ -59,3 +59,29 @@ func TestRelayoutOfTrashAndSnapshots(t *testing.T) {
 		t.Errorf("the emptied segment, with its one copy, still counts: %+v, %v", s, err)
 	}
 }
+
+// Evicted data of a snapshot returns to the disk when its policy no longer allows eviction.
+func TestRelayoutPinsEvictedSnapshotData(t *testing.T) {
+	r := treeRig(t)
+	chunk := r.write("old", blob.Segment, random(1, 20_000)).Chunks[0].ID
+	delete(r.files, "old")
+	r.rename("old", "archive/old")
+	r.relayout(fsapi.RootIno)
+	if _, err := r.meta.CreateSnapshot(t.Context(), r.vol.ID, meta.Snapshot{Name: "s"}); err != nil {
+		t.Fatal(err)
+	}
+	r.rename("archive/old", "old")
+	r.remove("old")
+	segment := func() fsapi.Segment {
+		c, err := r.meta.Chunk(t.Context(), r.vol.ID, chunk)
+		r.must(err)
+		s, err := r.meta.Segment(t.Context(), c.Loc.Segment)
+		r.must(err)
+		return s
+	}
+	r.must(r.up.Evict(t.Context(), segment().ID, "hot"))
+	r.relayout(r.setPolicy("archive", "hot:1,cold:1"))
+	if s := segment(); len(s.Copies) != 2 {
+		t.Errorf("the snapshot's data wants %+v, and has %+v", s.Want, s.Copies)
+	}
+}

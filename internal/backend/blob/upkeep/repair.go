@@ -189,8 +189,10 @@ func (mg *migrator) runEvacuate(ctx context.Context, t *job.Task) error {
 			return err
 		}
 		if fullPass && found.Load() == 0 {
-			_, err := mg.collector.EvacuateQuarantine(ctx, id)
-			return err
+			if _, err := mg.collector.EvacuateQuarantine(ctx, id); err != nil {
+				return err
+			}
+			return mg.awaitHandover(ctx, t, id)
 		}
 		after = fsapi.SegmentID{} // repeat until a full pass finds nothing
 	}

@@ -79,6 +79,9 @@ func (mg *migrator) runReplace(ctx context.Context, t *job.Task) error {
 
 // finishReplace forgets a drive that no record lists any more.
 func (mg *migrator) finishReplace(ctx context.Context, t *job.Task, from fsapi.DriveID) error {
+	if err := mg.awaitHandover(ctx, t, from); err != nil {
+		return err
+	}
 	left, err := mg.collector.EvacuateQuarantine(ctx, from)
 	if err != nil {
 		return err

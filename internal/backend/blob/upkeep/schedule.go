@@ -308,6 +308,7 @@ func (sched *scheduler) startDriveJobs(ctx context.Context) error {
 			age := sched.o.Ages().Since(time.UnixMilli(w.stored.OfflineSince[id.String()]))
 			ready = sched.o.RepairAfter >= 0 && age >= sched.o.RepairAfter || sched.o.ReplacementOf(id) != 0 // a replaced drive will not return
 		}
+		ready = ready && !sched.o.Drives.Withheld(id) // a command is at work, and may not have opened its successor yet
 		if last, ok := w.tried[id]; !ready || ok && isRecent(now, last, max(failedJobRetry, w.emptyBackoff[id])) {
 			continue
 		}

@@ -1,0 +1,89 @@
+package upkeep
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/strakefs/strake/internal/backend/blob/upkeep/job"
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
+
+// A drive without segments still has the metadata, and with it the names and small files. Behind a slow line, its successor can
+// lack those for hours after the last segment has moved. So it stays until another drive of its tier can take its place (D34).
+
+// CheckHandover returns fsapi.Busy while a recovery from a tier needs an emptied drive: no drive that stays has the metadata up to
+// the first such call, or the tier's complete point. It returns nil for a drive that cannot be read, and for the last of its
+// tier. It may wait for the drives for some seconds. Safe for concurrent use.
+func (gc *collector) CheckHandover(ctx context.Context, id fsapi.DriveID) error {
+	copies := gc.o.MetadataCopies
+	d, closed := gc.o.Drives.Drive(id)
+	if copies == nil || closed != nil || !gc.o.Drives.State(id).Readable() {
+		return nil
+	}
+	recs, err := gc.o.Meta.Drives(ctx)
+	if err != nil {
+		return err
+	}
+	tier := d.Info().Tier
+	others := slices.DeleteFunc(gc.points.staying(recs, tier), func(o fsapi.DriveID) bool { return o == id })
+	if len(others) == 0 {
+		return nil
+	}
+	seq := gc.points.emptiedAt(id)
+	if gc.points.lacksForHandover(ctx, id, tier, others, seq) == nil {
+		return nil
+	}
+	gc.lag.update(ctx, copies.LastSeq())
+	if err := gc.passPoints(ctx, seq); err != nil && !errors.Is(err, fsapi.Busy) {
+		return err
+	}
+	return gc.points.lacksForHandover(ctx, id, tier, others, seq)
+}
+
+// emptiedAt returns the newest batch when a drive was first found empty. On a busy line, the newest of all never arrives.
+func (k *pointKeeper) emptiedAt(id fsapi.DriveID) meta.Seq {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if _, known := k.emptied[id]; !known {
+		k.emptied[id] = meta.Seq(k.o.MetadataCopies.LastSeq())
+	}
+	return k.emptied[id]
+}
+
+// lacksForHandover returns why the other drives of a tier cannot take the place of one, or nil.
+func (k *pointKeeper) lacksForHandover(ctx context.Context, id fsapi.DriveID, tier string, others []fsapi.DriveID, seq meta.Seq) error {
+	hasLog := func(o fsapi.DriveID) bool {
+		return k.o.Drives.State(o).Readable() && k.o.MetadataCopies.Lacks(o, uint64(seq)) == nil
+	}
+	if !slices.ContainsFunc(others, hasLog) {
+		return fsapi.Errorf(fsapi.Busy, "no other drive of tier %s has the metadata yet", tier)
+	}
+	if t := k.view()[tier]; len(t.points) > 0 && t.points[0].on == id {
+		if _, err := k.checkPoint(ctx, others, &t.points[0]); err != nil {
+			return fsapi.Errorf(fsapi.Busy, "no other drive of tier %s can restore its last complete state yet", tier)
+		}
+	}
+	return nil
+}
+
+// awaitHandover lets the job that has emptied a drive wait until CheckHandover passes.
+func (mg *migrator) awaitHandover(ctx context.Context, t *job.Task, id fsapi.DriveID) error {
+	points := mg.collector.points
+	points.mu.Lock()
+	delete(points.emptied, id)
+	points.mu.Unlock()
+	for waited := false; ; waited = true {
+		why := mg.collector.CheckHandover(ctx, id)
+		if !errors.Is(why, fsapi.Busy) {
+			if waited {
+				t.SetNote("")
+			}
+			return why
+		}
+		if err := mg.postponeJob(ctx, t, why); err != nil {
+			return err
+		}
+	}
+}
