@@ -188,6 +188,9 @@ func withVoter(cfg config.Config, req *recovery.RestoreRequest) error {
 	return err
 }
 
+// namesInQuestion is how many files a question names.
+const namesInQuestion = 20
+
 // restore restores one group, and prints the result.
 func (c *metaRestoreCmd) restore(g *globals, by *restorer, cfg config.Config, from origins) error {
 	v := &checkPrinter{g: g, bar: newProgress(g)}
@@ -196,6 +199,16 @@ func (c *metaRestoreCmd) restore(g *globals, by *restorer, cfg config.Config, fr
 		At: c.At.Time, Undo: c.Undo, From: from.backups, Drives: from.drives, DryRun: c.DryRun,
 		LoseRetained: c.LoseRetained, AcceptLoss: c.AcceptLoss, WithMoved: c.WithMoved, Ask: passwordPrompt(), Vet: by.vet(),
 		ServerGone: c.ServerGone || g.askedCluster(&by.survivors, cfg.Group),
+	}
+	if interactive(g) && !c.AcceptLoss {
+		req.Confirm = func(p *recovery.Plan) error {
+			v.bar.clear()
+			g.noteAll(p.ContentLines(namesInQuestion))
+			if !askYesNo(g, "Restore all the same?") {
+				return errors.New("nothing was changed: 'strake meta history' shows from when on all content is kept")
+			}
+			return nil
+		}
 	}
 	if c.goesBack() {
 		if err := withVoter(cfg, &req); err != nil && c.DryRun && len(from.backups) > 0 {

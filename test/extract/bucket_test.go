@@ -107,3 +107,28 @@ func testBucketStore(s *store) {
 	s.matches(before, "objects/p")
 	s.exits(1, "$strake extract --drive "+b.url+readOnlyKeys, `--bucket`)
 }
+
+// D34: the metadata in the bucket is newer than its data. Both extract and recover go back to the complete point.
+func testBucketStoreBehindDisk(s *store) {
+	b := newService(s)
+	start := b.env + serve + "--bucket " + b.url
+	server := harness.Serve(s, s.command(start))
+	s.sh(`head -c 2M /dev/urandom > old; head -c 2M /dev/urandom > new; mkdir disk
+		$strake drive set main --tier cold; $strake drive add disk $PWD/disk --no-mirror; $strake policy set / copies=hot:1,cold:1
+		$strake put old /thesis; $strake kit new --output kit; $strake flush --copies
+		$strake drive set main --state readonly; $strake put new /thesis; $strake flush`)
+	s.sh("$strake status --verbose", `the bucket has everything up to`)
+	server.Kill()
+	s.sh("rm -r data; tar cf disk.tar disk; rm -r disk")
+
+	s.sh("$strake extract kit --to out; cmp old out/main/thesis", `the newest data had not reached`)
+	s.sh("$strake recover kit --yes --server-gone --password-file password", `the newest data had not reached`, `meta restore --undo`)
+	server = harness.Serve(s, s.command(start))
+	s.sh("$strake cat /thesis | cmp - old")
+	s.check(server.Stop())
+
+	s.sh(b.env + "tar xf disk.tar; $strake meta restore --undo --password-file password --bucket " + b.url)
+	server = harness.Serve(s, s.command(start))
+	s.sh("$strake cat /thesis | cmp - new")
+	s.check(server.Stop())
+}

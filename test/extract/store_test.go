@@ -26,6 +26,7 @@ func TestExtract(t *testing.T) {
 	t.Run("disks", func(t *testing.T) { testDisks(newStore(t, bin)) })
 	t.Run("bucket drive", func(t *testing.T) { testBucketDrive(newStore(t, bin)) })
 	t.Run("bucket store", func(t *testing.T) { testBucketStore(newStore(t, bin)) })
+	t.Run("bucket store behind a disk", func(t *testing.T) { testBucketStoreBehindDisk(newStore(t, bin)) })
 	t.Run("clone of a versioned bucket", func(t *testing.T) { testClonedVersions(newStore(t, bin)) })
 }
 

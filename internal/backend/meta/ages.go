@@ -108,6 +108,18 @@ func putAges(w kv.Tx, c *age.Clock) error {
 	return err
 }
 
+// DateOf returns the machine's date at a batch, or zero if the batch does not have it. Such a batch follows the last one that has
+// by less than age.Resolution. Unlike the stamps, these dates are right again once a clock that was ahead has been corrected.
+func DateOf(b kv.Batch) time.Time {
+	key := namedKey(tabSetting, ageClockSetting)
+	for _, op := range b.Ops {
+		if op.Kind == kv.OpPut && bytes.Equal(op.Key, key) {
+			return age.DateOf(op.Value)
+		}
+	}
+	return time.Time{}
+}
+
 // datedEngine adds the state of the age clock to a transaction that writes, if the date has moved since the last one.
 // A stamp with a wrong date is thus never stored without the clock knowing it, and an idle store writes nothing.
 type datedEngine struct {

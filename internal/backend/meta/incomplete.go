@@ -22,6 +22,8 @@ type Incomplete struct {
 	Readable func(*fsapi.Segment) bool
 	// Late reports whether a chunk of Store had yet to reach those drives.
 	Late func(*fsapi.Chunk) bool
+	// Adoptable has the chunks that are on those drives in segments without a record.
+	Adoptable map[fsapi.ChunkID]bool
 }
 
 // readableAt reports whether a chunk can be read where a state has it. now is the state of x.Store, whose records of
@@ -217,12 +219,16 @@ func HasVolume(r kv.Reader, id fsapi.VolumeID) bool {
 	return err == nil
 }
 
-// IsWhole reports whether a file of now, which is a snapshot of x.Store, has no late chunk.
+// IsWhole reports whether a file of now, which is a snapshot of x.Store, can be read from the drives that are left.
 func (x *Incomplete) IsWhole(ctx context.Context, now kv.Reader, f *RemainingFile) (bool, error) {
 	whole := true
-	err := f.Extents(ctx, now, func(e *fsapi.Extent, _ *fsapi.JournalFrame) (err error) {
-		if whole {
-			whole, err = x.hasExtent(now, now, f.Volume, e)
+	err := f.Extents(ctx, now, func(e *fsapi.Extent, _ *fsapi.JournalFrame) error {
+		if !whole || e.Kind != fsapi.ExtentData || x.Adoptable[e.Chunk] {
+			return nil
+		}
+		c, known, err := getChunk(now, chunkKey(nil, tabChunk, f.Volume, &e.Chunk))
+		if whole = known; known && err == nil {
+			whole, err = x.readableAt(now, &c)
 		}
 		return err
 	})

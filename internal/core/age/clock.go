@@ -240,6 +240,15 @@ func (c *Clock) Encode() ([]byte, error) {
 	return json.Marshal(&c.state)
 }
 
+// DateOf returns the machine's date at which a state was encoded; zero if it is malformed.
+func DateOf(encoded []byte) time.Time {
+	var s state
+	if json.Unmarshal(encoded, &s) != nil {
+		return time.Time{}
+	}
+	return s.Wall
+}
+
 // EncodeHistory returns the corrections of the date for Options.History, or nil if there has never been one. Call it
 // after Encode, and store both together. It fails as Encode does.
 func (c *Clock) EncodeHistory() ([]byte, error) {

@@ -109,6 +109,9 @@ func (c *completion) findLate(ctx context.Context, m *meta.Store) (bool, error) 
 		trusted[rec.ID] = !left[rec.ID] && c.returns != nil && c.returns(rec)
 		c.tiers[rec.Tier] = c.tiers[rec.Tier] || left[rec.ID]
 	}
+	if !slices.ContainsFunc(recs, func(rec meta.DriveRecord) bool { return !left[rec.ID] }) {
+		return false, nil
+	}
 	late := map[fsapi.SegmentID]*fsapi.Segment{}
 	err = m.Segments(ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
 		awaited := slices.ContainsFunc(s.PendingCopies(), func(w fsapi.CopySpec) bool { return c.tiers[w.Tier] })
@@ -147,7 +150,7 @@ func (c *completion) findLate(ctx context.Context, m *meta.Store) (bool, error) 
 		}
 	}
 	c.late, c.incomplete = late, meta.Incomplete{
-		Store: m, Readable: readable,
+		Store: m, Readable: readable, Adoptable: adoptable,
 		Late: func(chunk *fsapi.Chunk) bool { return late[chunk.Loc.Segment] != nil && !adoptable[chunk.ID] },
 	}
 	return len(late) > 0, nil

@@ -66,6 +66,7 @@ type KitRecovery struct {
 	gapPlan Plan          // for a store in a bucket; zero unless its journal has a gap
 	mount   Mount         // of the lost server
 
+	late       bool   // the metadata in the bucket needs a completion
 	leftEngine string // says why the kit's engine is not used, and what follows; "": it is used, or there is none
 
 	begun    bool // the data directory was changed
@@ -288,8 +289,13 @@ func (k *KitRecovery) unlockShared(ctx context.Context, r *rebuild) error {
 		return err
 	}
 	r.checking = true
-	k.gapPlan, err = r.planGap(ctx)
+	if k.gapPlan, err = r.planGap(ctx); err == nil && k.gapPlan.journalGap == nil {
+		k.late, err = r.hasLateData(ctx)
+	}
 	r.checking = false
+	if k.late {
+		k.req.Notify("the newest data had not reached the drives that were found: the files go back to their last complete state, if there is one")
+	}
 	if k.gapPlan.journalGap != nil {
 		k.req.Notify("the bucket has all metadata as of " + k.gapPlan.As.Format(time.RFC3339))
 		for _, line := range k.gapPlan.Lines(true) {

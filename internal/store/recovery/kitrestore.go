@@ -280,7 +280,7 @@ func (r *kitRebuild) confirm(risks []string) error {
 }
 
 // installShared sets up the data directory as a cache of the bucket or of TiKV. The metadata there needs no
-// restore, unless its journal has a gap.
+// restore, unless its journal has a gap, or it has late files.
 func (r *kitRebuild) installShared(ctx context.Context) error {
 	if err := r.unlockShared(ctx, r.run); err != nil {
 		return err
@@ -322,10 +322,14 @@ func (r *kitRebuild) installShared(ctx context.Context) error {
 	if err := r.letServerOpen(ctx); err != nil {
 		return err
 	}
-	if err := r.allowResume(); err != nil || r.gapPlan.journalGap == nil {
+	if err := r.allowResume(); err != nil {
 		return err
 	}
-	_, err = r.run.closeGap(ctx, &r.gapPlan)
+	if r.gapPlan.journalGap != nil {
+		_, err = r.run.closeGap(ctx, &r.gapPlan)
+	} else if r.late {
+		err = r.run.completeBucket(ctx)
+	}
 	return err
 }
 

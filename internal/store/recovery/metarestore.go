@@ -10,12 +10,9 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/checkpoint"
-	"github.com/strakefs/strake/internal/backend/drive"
-	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/pebble"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/backend/rollback"
-	"github.com/strakefs/strake/internal/core/age"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -41,7 +38,10 @@ type RestoreRequest struct {
 	// WithMoved also restores the volumes that have left group 0 since. The moved ones stay, under other names.
 	WithMoved bool
 	// Ask prompts for the password if one is needed and none is configured; nil: there is no terminal.
-	Ask     func() ([]byte, error)
+	Ask func() ([]byte, error)
+	// Confirm is asked before a restore that would leave files unreadable (Plan.Gone). Its error ends the restore. If it is nil, the
+	// restore goes on, and its check names those files.
+	Confirm func(*Plan) error
 	Vet     Vet
 	Voter   Voter           // nil unless the data directory is that of a voter
 	Machine datadir.Machine // zero: the real one
@@ -111,6 +111,12 @@ func (r *rebuild) restoreAt(ctx context.Context, req RestoreRequest) (out Restor
 		return r.adjustChosen(ctx, s, req)
 	}
 	accepted := consent{gap: true, retained: req.LoseRetained, expired: req.AcceptLoss, acceptLoss: req.AcceptLoss}
+	accepted.ask = func(p *Plan) error {
+		if req.Confirm == nil || p.Gone.Count == 0 {
+			return nil
+		}
+		return req.Confirm(p)
+	}
 	return r.replace(ctx, procedure{load: load, adjust: adjust, consent: accepted, install: r.saveKeyring, dryRun: req.DryRun})
 }
 
@@ -135,24 +141,21 @@ func (r *rebuild) prepareChosen(ctx context.Context, req RestoreRequest) error {
 
 // loadAt implements procedure.load with the state at a moment, or with the newest if at is zero.
 func (r *rebuild) loadAt(ctx context.Context, s *staged, at time.Time) error {
-	read := checkpoint.Restore
-	if s.at, s.rollback = at, !at.IsZero(); s.rollback {
-		read = func(ctx context.Context, from []drive.Drive, key []byte, apply func(kv.Batch) error) (checkpoint.Restored, error) {
-			return checkpoint.RestoreAt(ctx, from, key, at, apply)
-		}
-	}
 	all := slices.Concat(r.backups, r.finder.drives())
 	from := all
 	if len(r.backups) > 0 && !r.named { // a voter's drives must not make up for a damaged backup, which the run may be a test of
 		from = r.backups
 	}
-	if err := r.loadLog(ctx, s, from, read); err != nil {
+	var err error
+	if s.at, s.rollback = at, !at.IsZero(); s.rollback {
+		err = r.loadMoment(ctx, s, from)
+	} else {
+		err = r.loadLog(ctx, s, from, checkpoint.Restore)
+	}
+	if err != nil {
 		return err
 	}
 	s.from = all
-	if err := refuseMisdated(&s.end, at, r.Clock.Now()); err != nil {
-		return err
-	}
 	if s.end.Seq == 0 {
 		return fsapi.Errorf(fsapi.NotExist, "at %v nothing was in the store yet", at.UTC().Format(time.RFC3339))
 	}
@@ -243,7 +246,7 @@ func (r *rebuild) adjustChosen(ctx context.Context, s *staged, req RestoreReques
 	if err := r.lookAround(ctx, s.meta); err != nil {
 		return err
 	}
-	if err := s.noteMissing(ctx, r.visible); err != nil || !req.DryRun && !s.expired {
+	if err := s.noteMissing(ctx, r.visible); err != nil || !req.DryRun && !s.expired && req.Confirm == nil {
 		return err
 	}
 	return r.surveyContent(ctx, s, r.visible.drives())
@@ -271,19 +274,6 @@ func (r *rebuild) checkHistoryReaches(ctx context.Context, s *staged, at time.Ti
 	s.Warnings = append(s.Warnings, "this is a state from before the restore of "+restored.Format(time.RFC3339)+
 		": 'strake meta history' lists the times that are kept")
 	return nil
-}
-
-// refuseMisdated fails if a point-in-time restore has stopped at a change that is dated in the future. Stamps
-// never decrease, so once the clock has been ahead, all later changes carry that date. The restore would then
-// silently drop changes that were made months before the requested time (D29).
-func refuseMisdated(res *checkpoint.Restored, at, now time.Time) error {
-	reached, next := res.Stamp.Time().UTC(), res.Next.Time().UTC()
-	if next.Sub(now) <= age.MaxSkew || !at.After(reached) || at.After(now) {
-		return nil
-	}
-	return fsapi.Errorf(fsapi.Invalid,
-		"the server's clock was ahead, so all changes after %[1]s are dated %[2]s or later, and no moment among them can be found. "+
-			"Restore a snapshot instead, or drop all of them with --at %[1]s", reached.Format(time.RFC3339Nano), next.Format(time.DateOnly))
 }
 
 // openSources opens the backups and drives that are named, or the drives that the

@@ -39,7 +39,7 @@ type Plan struct {
 	Rescued   FileList `json:"rescued,omitzero"`
 	RescuedTo string   `json:"rescued_to,omitempty"`
 	// Gone are the restored files with content that no drive has. Unchecked are those that need a Missing drive. Only a
-	// dry run, a load and a restore that must ask first fill them; otherwise the check after the restore names such files.
+	// dry run, a load and a restore that may ask first fill them; otherwise the check after the restore names such files.
 	Gone      FileList `json:"gone,omitzero"`
 	Unchecked FileList `json:"unchecked,omitzero"`
 

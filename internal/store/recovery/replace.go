@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -52,6 +53,7 @@ type staged struct {
 	later  kv.Source // the batches after a gap; nil without one
 
 	at         time.Time   // that the operator has asked for; zero: the newest state
+	asOf       time.Time   // of the loaded state, if its stamp has a wrong date; otherwise zero
 	rollback   bool        // the operator gives up later changes on purpose
 	carried    bool        // it has the present locations of all data
 	keptAccess bool        // its access settings include all changes of the history that it replaces
@@ -119,7 +121,7 @@ func (r *rebuild) plan(ctx context.Context, s *staged, p procedure) (err error) 
 		return err
 	}
 	if s.end.Stamp != 0 {
-		s.As = s.end.Stamp.Time().UTC()
+		s.As = cmp.Or(s.asOf, s.end.Stamp.Time().UTC())
 	}
 	if s.gap = s.end.Gap; s.gap != nil {
 		s.Gap, s.later = s.gap.String(), s.gap.Later(s.from, r.Keys.StoreKey())

@@ -114,11 +114,15 @@ func (s *Source) restore(ctx context.Context) (kv.Engine, error) {
 
 // makeComplete changes the restored metadata as a recovery from the same drives would.
 func (s *Source) makeComplete(ctx context.Context) (err error) {
-	if s.inBucket() || s.history != nil {
-		return nil
+	restored, logs := s.restored, s.copies()
+	if s.inBucket() {
+		logs = s.finder.drives()
+		restored, err = s.copyIfLate(ctx)
 	}
-	scratch := readonly.Scratch{FS: s.scratch.FS, Dir: s.scratch.Dir + ".point", Spare: s.scratch.Spare, User: s.scratch.User, Log: s.scratch.Log}
-	c := completion{engine: s.restored.Engine, end: s.restored.Restored, logs: s.copies(), drives: s.finder.drives(), keys: s.Keys, scratch: &scratch}
+	if err != nil || restored.Engine == nil || s.history != nil {
+		return err
+	}
+	c := completion{engine: restored.Engine, end: restored.Restored, logs: logs, drives: s.finder.drives(), keys: s.Keys, scratch: s.scratchFor("point")}
 	if err := c.run(ctx); err != nil || !c.changed() {
 		return err
 	}
@@ -126,8 +130,13 @@ func (s *Source) makeComplete(ctx context.Context) (err error) {
 		s.req.Notify(line)
 	}
 	s.AsOf = cmp.Or(c.point.Time, s.AsOf)
-	s.Meta, err = meta.OpenReadOnly(ctx, s.restored.Engine, meta.Options{})
+	s.Meta, err = meta.OpenReadOnly(ctx, restored.Engine, meta.Options{})
 	return err
+}
+
+// scratchFor returns a further scratch directory beside s.scratch. The caller closes it.
+func (s *Source) scratchFor(purpose string) *readonly.Scratch {
+	return &readonly.Scratch{FS: s.scratch.FS, Dir: s.scratch.Dir + "." + purpose, Spare: s.scratch.Spare, User: s.scratch.User, Log: s.scratch.Log}
 }
 
 // follow opens the metadata in the bucket as it is now. Its tables are fetched as they are needed.

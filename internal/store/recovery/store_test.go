@@ -28,8 +28,12 @@ func (noNodes) Within(*meta.DriveRecord) [redundancy.UnitCount]string {
 
 // newAlone returns a store without the parts of a cluster.
 func newAlone(cfg config.Config, log *slog.Logger) *store.Store {
+	return newAloneOn(datadir.Machine{}, cfg, log)
+}
+
+func newAloneOn(m datadir.Machine, cfg config.Config, log *slog.Logger) *store.Store {
 	return store.New(store.Options{
-		Config: cfg, Log: log, RollForward: RollForward, SalvageBatches: SalvageBatches, Repaired: func(string) {},
+		Machine: m, Config: cfg, Log: log, RollForward: RollForward, SalvageBatches: SalvageBatches, Repaired: func(string) {},
 		OnOpen: func(context.Context, *local.Options) error { return nil },
 	})
 }
@@ -61,8 +65,9 @@ func openExisting(ctx context.Context, cfg config.Config, log *slog.Logger, _ ke
 
 // storeRig is a store with a hot and a cold drive.
 type storeRig struct {
-	t   *testing.T
-	cfg config.Config
+	t       *testing.T
+	cfg     config.Config
+	machine datadir.Machine // of open
 }
 
 func newStoreRig(t *testing.T) *storeRig {
@@ -83,8 +88,8 @@ func (r *storeRig) must(err error) {
 // open calls fn with the open store, and closes it.
 func (r *storeRig) open(fn func(*store.Store)) {
 	r.t.Helper()
-	n, err := openAlone(r.t.Context(), r.cfg, slog.New(slog.DiscardHandler), datadir.OpenOrCreate)
-	r.must(err)
+	n := newAloneOn(r.machine, r.cfg, slog.New(slog.DiscardHandler))
+	r.must(openLayers(r.t.Context(), n, datadir.OpenOrCreate))
 	defer func() { r.must(n.Close(context.Background())) }()
 	fn(n)
 }
