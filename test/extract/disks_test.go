@@ -145,6 +145,11 @@ func testDamage(s *store) {
 	s.exits(3, single, `single:/big .*drive main`)
 	s.sh("cp -aT replicas bad/" + blob.SegmentPrefix + ";" + single + "; cmp tree/big single/big")
 
+	// So are shards that were moved then. Their old drive is there, and lacks them.
+	s.sh(`cp -a disks/a from; cp -a disks/b to; cp -aT from/` + blob.ShardPrefix + ` to/` + blob.ShardPrefix + `; rm -r from/` + blob.ShardPrefix + `*`)
+	s.sh("$strake extract kit --no-search -V main --to moved --drive from --drive to")
+	s.same("tree", "moved/tree")
+
 	// A damaged copy of the metadata matters only if no other drive has it.
 	s.sh(`truncate -s -1 $(find bad/meta/b -type f | sort | tail -1)`)
 	s.exits(3, "$strake extract kit --no-search --drive bad", `changes after .* may be missing`)

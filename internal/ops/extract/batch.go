@@ -96,7 +96,7 @@ func (c *copier) readChunks(ctx context.Context, b *batch) {
 	for range readonly.ParallelReads {
 		readers.Go(func() {
 			for chunks := range work {
-				err := c.content.blobs.ReadChunks(ctx, c.v.Volume, chunks, func(i int, data []byte, err error) error {
+				err := c.content.readChunks(ctx, c.v.Volume, chunks, func(i int, data []byte, err error) error {
 					for _, p := range b.pieces[chunks[i].ID] {
 						c.deliver(ctx, chunks[i].ID, p, data, err)
 					}

@@ -24,15 +24,15 @@ type content struct {
 	drives readonly.Drives
 	blobs  *blob.Store
 
-	mu         sync.Mutex
-	unrecorded map[fsapi.SegmentID][]fsapi.DriveID // cached results of findUnrecorded; guarded by mu
+	mu    sync.Mutex
+	found map[fsapi.SegmentID][]fsapi.Placement // the results of search; guarded by mu
 }
 
-// maxRemembered limits the entries in content.unrecorded and in breaker.unavailable.
+// maxRemembered limits the entries in content.found and in breaker.unavailable.
 const maxRemembered = 1 << 14
 
 func openContent(s *recovery.Source) (c *content, err error) {
-	c = &content{Index: s.Meta, source: s, drives: readonly.Drives{}, unrecorded: map[fsapi.SegmentID][]fsapi.DriveID{}}
+	c = &content{Index: s.Meta, source: s, drives: readonly.Drives{}, found: map[fsapi.SegmentID][]fsapi.Placement{}}
 	for id, d := range s.Drives {
 		if d.Info().Kind == drives.KindBucket {
 			d = &breaker{Drive: d, now: time.Now, unavailable: map[string]error{}}
@@ -43,34 +43,114 @@ func openContent(s *recovery.Source) (c *content, err error) {
 	return c, err
 }
 
-// Segment implements blob.Index. If the recorded copies are on missing drives, it adds replicas that were
-// written after the metadata was copied.
+// Segment implements blob.Index. It adds the copies that search has found, and searches if the recorded ones are on missing drives.
 func (c *content) Segment(ctx context.Context, id fsapi.SegmentID) (fsapi.Segment, error) {
 	seg, err := c.Index.Segment(ctx, id)
-	if err == nil && !c.drives.Holds(&seg) {
-		seg.Copies = append(slices.Clip(seg.Copies), fsapi.Placement{Drives: c.findUnrecorded(ctx, id)})
+	if err != nil {
+		return seg, err
 	}
-	return seg, err
-}
-
-// findUnrecorded returns the drives that have a replica of the segment, regardless of the metadata.
-func (c *content) findUnrecorded(ctx context.Context, id fsapi.SegmentID) []fsapi.DriveID {
+	if !c.drives.Holds(&seg) {
+		c.search(ctx, &seg)
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	found, known := c.unrecorded[id]
+	seg.Copies = slices.Concat(seg.Copies, c.found[id])
+	return seg, nil
+}
+
+// search returns the copies of a segment that have parts outside its record. The metadata on the drives is some seconds
+// older than their data, which may have been copied or moved meanwhile.
+func (c *content) search(ctx context.Context, seg *fsapi.Segment) []fsapi.Placement {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	found, known := c.found[seg.ID]
 	if known {
 		return found
 	}
-	for on, d := range c.drives {
-		if n, _ := d.ReadAt(ctx, blob.SegmentName(id), 0, make([]byte, 1)); n > 0 {
-			found = append(found, on)
+	if on := c.holders(ctx, blob.SegmentName(seg.ID)); len(on) > 0 {
+		found = append(found, fsapi.Placement{Drives: on})
+	}
+	for _, shards := range shardLayouts(seg) {
+		for n := range shards.Drives {
+			if on := c.holders(ctx, blob.ShardName(seg.ID, n)); len(on) > 0 {
+				shards.Drives[n] = on[0]
+			}
+		}
+		found = append(found, shards)
+	}
+	found = slices.DeleteFunc(found, func(p fsapi.Placement) bool { return !p.Readable() || isRecorded(seg, &p) })
+	if len(c.found) >= maxRemembered {
+		clear(c.found)
+	}
+	c.found[seg.ID] = found
+	return found
+}
+
+// holders returns the drives that have a blob.
+func (c *content) holders(ctx context.Context, name string) (on []fsapi.DriveID) {
+	for id, d := range c.drives {
+		if n, _ := d.ReadAt(ctx, name, 0, make([]byte, 1)); n > 0 {
+			on = append(on, id)
 		}
 	}
-	if len(c.unrecorded) >= maxRemembered {
-		clear(c.unrecorded)
+	return on
+}
+
+// shardLayouts returns an empty copy for each erasure code that a segment has or is to get.
+func shardLayouts(seg *fsapi.Segment) (list []fsapi.Placement) {
+	add := func(k, m int) {
+		if k > 0 && !slices.ContainsFunc(list, func(p fsapi.Placement) bool { return p.K == k && p.M == m }) {
+			list = append(list, fsapi.Placement{K: k, M: m, Drives: make([]fsapi.DriveID, k+m)})
+		}
 	}
-	c.unrecorded[id] = found
-	return found
+	for _, p := range seg.Copies {
+		add(p.K, p.M)
+	}
+	for _, w := range seg.Want {
+		add(w.K, w.M)
+	}
+	return list
+}
+
+// isRecorded reports whether a segment's record has all parts of a copy.
+func isRecorded(seg *fsapi.Segment, p *fsapi.Placement) bool {
+	for n, on := range p.Drives {
+		if on != 0 && !seg.HasPartOn(p.Sharded(), n, on) {
+			return false
+		}
+	}
+	return true
+}
+
+// readChunks is blob.Store.ReadChunks. It reads a chunk that has failed once more if search finds other parts of its segment.
+func (c *content) readChunks(ctx context.Context, vol fsapi.VolumeID, chunks []fsapi.Chunk, fn func(i int, data []byte, err error) error) error {
+	var moved []fsapi.Chunk
+	var at []int // their indices in chunks
+	err := c.blobs.ReadChunks(ctx, vol, chunks, func(i int, data []byte, err error) error {
+		if err == nil || !c.hasMoved(ctx, vol, chunks[i].ID) {
+			return fn(i, data, err)
+		}
+		moved, at = append(moved, chunks[i]), append(at, i)
+		return nil
+	})
+	if err != nil || len(moved) == 0 {
+		return err
+	}
+	return c.blobs.ReadChunks(ctx, vol, moved, func(i int, data []byte, err error) error { return fn(at[i], data, err) })
+}
+
+// hasMoved reports whether a chunk's segment has parts outside its record, and lets later reads use them.
+func (c *content) hasMoved(ctx context.Context, vol fsapi.VolumeID, id fsapi.ChunkID) bool {
+	rec, err := c.Chunk(ctx, vol, id)
+	if err != nil {
+		return false
+	}
+	seg, err := c.Index.Segment(ctx, rec.Loc.Segment)
+	if err != nil || len(c.search(ctx, &seg)) == 0 {
+		return false
+	}
+	c.blobs.InvalidateLocation(seg.ID)
+	return true
 }
 
 // explain rewords the error of a chunk read. The usual advice assumes a running server, so explain instead names
