@@ -11,6 +11,7 @@ import (
 
 	objmem "github.com/strakefs/strake/internal/backend/object/mem"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/store/recovery"
 	"github.com/strakefs/strake/internal/vfs"
@@ -52,7 +53,13 @@ func (b *backupSim) expect(in *instant, f *api.SurvivalFailure) (want expectatio
 	all := func(holds func(policy.Copies) bool) bool {
 		return !slices.ContainsFunc(in.ledger.layouts, func(c policy.Copies) bool { return !holds(c) })
 	}
-	if flushed := in.ledger.flushed; flushed.After(want.writtenBefore) && all(func(c policy.Copies) bool { return survives(c, f.Drives) }) {
+	// A tier that takes the place of another is in its first upload, and status says that it has no complete state.
+	kept := slices.ContainsFunc(fsapi.Tiers(), func(tier string) bool {
+		return all(func(c policy.Copies) bool {
+			return survives(slices.DeleteFunc(slices.Clone(c), func(w policy.Copy) bool { return w.Tier != tier }), f.Drives)
+		})
+	})
+	if flushed := in.ledger.flushed; flushed.After(want.writtenBefore) && kept {
 		want.writtenBefore, want.readable = flushed, true
 	}
 	remote := b.policy.Ack == policy.AckRemote
@@ -111,7 +118,7 @@ func (b *backupSim) checkFailure(in *instant, f *api.SurvivalFailure, want expec
 		}
 	}
 	err = s.checkServed(in, want)
-	if err == nil || f.LosesDataDir || want.promise == (promise{}) || f.Verdict.Outcome == api.OutcomeSafe {
+	if err == nil || f.LosesDataDir || want.promise == (promise{}) || f.Verdict.Outcome == api.OutcomeSafe && !in.stale && !in.unsynced {
 		return err
 	}
 	// The metadata has survived, and is newer than the data that is left.

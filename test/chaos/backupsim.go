@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"maps"
 	"path"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/backend/checkpoint"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/config"
@@ -90,7 +92,7 @@ func (b *backupSim) create() (err error) {
 		return err
 	}
 	for _, d := range b.newDrivesFor(b.policy.Copies) {
-		b.options.Config.Drives = append(b.options.Config.Drives, config.Drive{Name: d.name, Path: d.where, Tier: d.tier()})
+		b.options.Config.Drives = append(b.options.Config.Drives, config.Drive{Name: d.name, Path: d.where, Tier: d.tier(), Deadline: lineDeadline})
 	}
 	if err := b.open(); err != nil {
 		return err
@@ -281,7 +283,7 @@ func (b *backupSim) checkProgress() error {
 		}
 		behind = nil
 		for _, f := range status.Failures {
-			if survives(b.policy.Copies, f.Drives) && !isCaughtUp(&f, goal) {
+			if survives(b.policy.Copies, f.Drives) && !b.isCaughtUp(&f, goal) {
 				behind = append(behind, describe(&f))
 			}
 		}
@@ -289,15 +291,24 @@ func (b *backupSim) checkProgress() error {
 			return nil
 		}
 	}
+	list, _ := b.liveSegments() // the run has failed already
+	for i := range list {
+		b.logf("segment %v has %d live bytes, wants %+v, and has %+v", list[i].ID, list[i].LiveBytes, list[i].Want, list[i].Copies)
+	}
 	return fmt.Errorf("what was written at %s is not safe at %s: %s", clockTime(goal), clockTime(time.Now()), strings.Join(behind, "; "))
 }
 
 // isCaughtUp reports whether status says that a failure would leave what was written before a time.
-func isCaughtUp(f *api.SurvivalFailure, goal time.Time) bool {
+func (b *backupSim) isCaughtUp(f *api.SurvivalFailure, goal time.Time) bool {
 	if at := f.Verdict.CompleteAt; at != nil {
 		return !at.Before(goal)
 	}
-	return f.Verdict.Outcome == api.OutcomeSafe || losesOnlyMoments(f)
+	// If all data is left, status says only since when the metadata is behind.
+	hasMetadata := func(d checkpoint.DriveStatus) bool {
+		return !slices.Contains(f.Drives, d.Name) && d.Lacks.Time().After(goal)
+	}
+	onlyMetadata := f.Verdict.Outcome == api.OutcomePending && f.Unreadable.Segments == 0
+	return f.Verdict.Outcome == api.OutcomeSafe || losesOnlyMoments(f) || onlyMetadata && slices.ContainsFunc(b.store.Backups.Status().Drives, hasMetadata)
 }
 
 // survives reports whether these copies outlast the loss of the named drives.

@@ -25,10 +25,9 @@ const maxStrayDelay = 5 * time.Minute
 
 // requestOutcome is the fault to inject into a bucket request.
 type requestOutcome struct {
-	latency  time.Duration
-	transfer func(context.Context) // blocks while the body is sent; may be nil
-	err      error
-	applied  bool // the request takes effect in spite of err
+	latency time.Duration
+	err     error
+	applied bool // the request takes effect in spite of err
 	// strayDelay is the time after which a change takes effect although it has failed or was abandoned; 0: never.
 	strayDelay time.Duration
 }
@@ -38,6 +37,21 @@ type bucketConn struct {
 	*objmem.Bucket
 	proc    *process
 	outcome func(objmem.Request) requestOutcome
+	line    *line // nil: uploads take no time
+}
+
+// transfer blocks while a body is sent. It reads the body at that pace, since an upload that does not move is cancelled.
+func (c *bucketConn) transfer(ctx context.Context, body *io.SectionReader) {
+	if c.line == nil {
+		return
+	}
+	paced := provider.PaceBody(ctx, io.NewSectionReader(body, 0, body.Size()))
+	for packet := make([]byte, packetBytes); c.abandoned(ctx) == nil; {
+		n, err := paced.Read(packet)
+		if c.line.carry(ctx, n); err != nil { // the request reads the body again, and reports that
+			return
+		}
+	}
 }
 
 func section(data []byte) *io.SectionReader {
@@ -55,9 +69,6 @@ func (c *bucketConn) send(ctx context.Context, r objmem.Request, changes bool, a
 	o := c.outcome(r)
 	if o.latency > 0 {
 		_ = clock.Sleep(ctx, clock.Real, o.latency) // abandoned checks ctx
-	}
-	if o.transfer != nil {
-		o.transfer(ctx)
 	}
 	c.delayIfPaused(r)
 	err := c.abandoned(ctx)
@@ -127,6 +138,7 @@ func (c *bucketConn) Put(ctx context.Context, key string, body *io.SectionReader
 	if _, err := body.ReadAt(data, 0); err != nil && err != io.EOF {
 		return "", fsapi.Errorf(fsapi.Invalid, "read the body: %w", err)
 	}
+	c.transfer(ctx, body)
 	return c.create(ctx, objmem.Request{Op: objmem.Put, Key: key, Len: len(data)}, func(ctx context.Context) (object.Version, error) {
 		return c.Bucket.Put(ctx, key, section(data), o)
 	})
@@ -186,6 +198,7 @@ type connUpload struct {
 
 // Part implements provider.Upload.
 func (u *connUpload) Part(ctx context.Context, n int, body *io.SectionReader) error {
+	u.conn.transfer(ctx, body)
 	return u.conn.send(ctx, objmem.Request{Op: objmem.Part, Key: u.key, Len: int(body.Size())}, false, func(ctx context.Context) error {
 		return u.Upload.Part(ctx, n, body)
 	})

@@ -161,11 +161,8 @@ func (d *simDrive) outcome(p *process, c fault.Call) (o fault.Outcome) {
 
 // connect opens the drive's bucket for a process. Requests are not retried, so that the store sees each failure.
 func (d *simDrive) connect(p *process) (*provider.Store, error) {
-	conn := &bucketConn{Bucket: d.bucket, proc: p, outcome: func(r objmem.Request) (o requestOutcome) {
+	conn := &bucketConn{Bucket: d.bucket, proc: p, line: d.line, outcome: func(r objmem.Request) (o requestOutcome) {
 		_, isPart := segmentOf(r.Key)
-		if d.responds() && (r.Op == objmem.Put || r.Op == objmem.Part) {
-			o.transfer = func(ctx context.Context) { d.line.carry(ctx, r.Len) }
-		}
 		switch {
 		case d.fault() == offline:
 			o.err = fsapi.Errorf(fsapi.IO, "the bucket is offline")

@@ -184,7 +184,7 @@ func (s *sim) wipeDrive() error {
 func (s *sim) addDrive(d *simDrive) (err error) {
 	req := api.DriveAdd{Name: d.name, Path: d.where, Tier: d.tier(), DriveLimits: api.DriveLimits{Deadline: callDeadline}}
 	if d.line != nil { // its calls rightly take longer
-		req.Deadline = 0
+		req.Deadline = lineDeadline
 	}
 	d.id, err = s.store.DriveManager.Add(s.ctx, req)
 	return err

@@ -79,7 +79,7 @@ func (o *observer) ask(ctx context.Context) *api.Survival {
 			answer <- v
 		}
 	}()
-	time.Sleep(time.Nanosecond) // time passes only when all goroutines are blocked
+	settle()
 	select {
 	case v := <-answer:
 		return v
@@ -121,7 +121,7 @@ func (b *backupSim) observe() (stop func()) {
 
 func (b *backupSim) takeInstant(seed uint64) {
 	o := &b.observer
-	time.Sleep(time.Nanosecond)
+	settle()
 	in := &instant{seed: seed, status: o.ask(b.ctx), time: time.Now(), buckets: map[*simDrive]objects{}}
 	if in.stale = in.status == nil; in.stale {
 		in.status = o.last.Load()

@@ -14,6 +14,11 @@ type line struct {
 	uploads atomic.Int64 // in progress
 }
 
+// lineDeadline is the timeout of calls over a line. Uploads to a real bucket get hours, too.
+const lineDeadline = time.Hour
+
+const packetBytes = 4 << 10
+
 // carry blocks while n bytes pass, or until ctx ends. A nil line takes no time.
 func (l *line) carry(ctx context.Context, n int) {
 	if l == nil {
@@ -21,9 +26,8 @@ func (l *line) carry(ctx context.Context, n int) {
 	}
 	l.uploads.Add(1)
 	defer l.uploads.Add(-1)
-	const packet = 4 << 10
-	for ; n > 0 && ctx.Err() == nil; n -= packet {
+	for ; n > 0 && ctx.Err() == nil; n -= packetBytes {
 		share := l.rate.Load() / l.uploads.Load()
-		_ = clock.Sleep(ctx, clock.Real, time.Duration(min(n, packet))*time.Second/time.Duration(max(share, 1))) // the loop checks ctx
+		_ = clock.Sleep(ctx, clock.Real, time.Duration(min(n, packetBytes))*time.Second/time.Duration(max(share, 1))) // the loop checks ctx
 	}
 }

@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -91,7 +92,7 @@ func (s *sim) evacuateDrive(old, spare *simDrive) error {
 		if err == nil && held > 0 {
 			return fmt.Errorf("drive %s still has %d segments", old.name, held)
 		}
-		return err
+		return cmp.Or(err, s.store.Upkeep.CheckHandover(s.ctx, old.id))
 	})
 	if err != nil {
 		return err

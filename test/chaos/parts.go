@@ -101,8 +101,8 @@ func readObject(ctx context.Context, b *objmem.Bucket, key string) ([]byte, erro
 		return nil, err
 	}
 	body, _, err := b.Get(ctx, key, 0, o.Size)
-	if err != nil {
-		return nil, err
+	if err != nil || body == nil { // an empty object has none
+		return []byte{}, err
 	}
 	defer body.Close()
 	return io.ReadAll(body)
