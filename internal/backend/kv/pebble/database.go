@@ -67,8 +67,11 @@ func openDatabase(s *store, prev *database) (*database, error) {
 	resolved := po.Clone()
 	resolved.EnsureDefaults()
 	d.scrubOptions = resolved.MakeReaderOptions()
-	var err error
-	if d.db, err = pebble.Open(s.o.Dir, po); err != nil {
+	err := d.syncManifest(s.baseFS)
+	if err == nil {
+		d.db, err = pebble.Open(s.o.Dir, po)
+	}
+	if err != nil {
 		writeErr := d.guard.failure()
 		d.guard.undoFailedOpen()
 		if writeErr == nil && prev == nil {

@@ -382,6 +382,73 @@ func TestFaultsWhileOpening(t *testing.T) {
 	}
 }
 
+// TestUnsyncedManifest: a flush whose record is not durable must not cost the WAL that still has its batches.
+func TestUnsyncedManifest(t *testing.T) {
+	mem := osfstest.NewMem(osfstest.MemOptions{})
+	fault := osfstest.NewFault(mem, nil)
+	o := tiny(fault)
+	o.setDefaults()
+	if err := makeDir(o.FS, o.Dir); err != nil {
+		t.Fatal(err)
+	}
+	base, err := newStore(o, fsAdapter{o.FS})
+	if err != nil {
+		t.Fatal(err)
+	}
+	e, err := (&walStore{store: base}).startEngine()
+	if err == nil {
+		err = errors.Join(again(e), e.Sync(t.Context()))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	written := make(chan struct{}) // the next WAL has a batch, too
+	fault.SetRule(func(c osfstest.Call) osfstest.Outcome {
+		if c.Op == osfstest.OpSync && strings.Contains(c.Name, "MANIFEST-") {
+			<-written
+			return osfstest.Outcome{Err: syscall.EIO}
+		}
+		return osfstest.Outcome{}
+	})
+	d := base.cur.Load()
+	_, err = d.db.AsyncFlush()
+	err = errors.Join(err, again(e), e.Sync(t.Context()))
+	if close(written); err != nil {
+		t.Fatal(err)
+	}
+	synced := e.LastSeq()
+	<-d.guard.frozen
+	_ = e.Close() // it reports the failed sync
+
+	var mu sync.Mutex
+	var cuts []*osfstest.Mem // before each call of the next opening; removals reach the disk, and unsynced content does not
+	failed := false
+	fault.SetRule(func(c osfstest.Call) osfstest.Outcome {
+		mu.Lock()
+		defer mu.Unlock()
+		err := mem.SyncDir(o.Dir)
+		if !failed && c.Op == osfstest.OpClose && isTable(c.Name) { // Pebble cleans up even after a flush that has failed
+			failed, err = true, syscall.EIO
+		}
+		cuts = append(cuts, mem.CrashClone(rand.New(rand.NewPCG(1, 1)), osfstest.CrashLose))
+		return osfstest.Outcome{Err: err}
+	})
+	if e, err = Open(tiny(fault)); err == nil {
+		err = e.Close()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, disk := range cuts {
+		if e, err = Open(tiny(disk)); err != nil {
+			t.Fatalf("power cut before call %d: %v", i, err)
+		}
+		if last := e.LastSeq(); e.Close() != nil || last != synced {
+			t.Fatalf("the power cut before call %d left batch %d, and %d had been synced", i, last, synced)
+		}
+	}
+}
+
 // TestAttemptsLeaveNothing: attempts to begin the log anew on a full disk do not
 // fill what is left of it.
 func TestAttemptsLeaveNothing(t *testing.T) {
