@@ -67,15 +67,15 @@ func backupOperations() []backupOperation {
 }
 
 // generateBackup returns the script of a seed. Consecutive seeds go through the layouts. A quarter of those with a
-// bucket have ack=remote.
+// bucket have ack=remote, and another quarter have it in one folder.
 func generateBackup(seed uint64, steps int) script {
 	r := newRand(seed)
 	s := script{store: args{
 		"kind": "backup", "seed": fmt.Sprint(seed), "copies": layouts[(seed-1)%uint64(len(layouts))],
 		"cipher": pick(r, fsapi.CipherNone, fsapi.CipherAES256GCM, fsapi.CipherAES256GCM, fsapi.CipherXChaCha20).String(),
 	}}
-	if seed%4 == 3 && hasBucket(s.store["copies"]) {
-		s.store["ack"] = "remote"
+	if ack := map[uint64]string{1: ackInFolder, 3: "remote"}[seed%4]; ack != "" && hasBucket(s.store["copies"]) {
+		s.store["ack"] = ack
 	}
 	var weighted []backupOperation
 	for _, o := range backupOperations() {

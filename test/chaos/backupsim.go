@@ -107,7 +107,22 @@ func (b *backupSim) create() (err error) {
 		}
 		b.writers = append(b.writers, &writer{role: r, history: b.history, files: map[string][]byte{}})
 	}
-	return inOrder(b.serve, b.syncfs)
+	return inOrder(b.makeRemoteFolder, b.serve, b.syncfs)
+}
+
+// ackInFolder is the ack of a script in which only a folder beside those of the clients has ack=remote. The volume then cannot go
+// back as a whole, and their files must match each other all the same.
+const ackInFolder = "folder"
+
+func (b *backupSim) makeRemoteFolder() error {
+	if b.script.store["ack"] != ackInFolder {
+		return nil
+	}
+	dir, err := b.mkdir("remote")
+	if err != nil {
+		return err
+	}
+	return b.store.Local.SetPolicy(b.ctx, fsapi.Root, dir.Ino, policy.Policy{Ack: policy.AckRemote})
 }
 
 func (b *backupSim) configure() (err error) {
@@ -119,7 +134,9 @@ func (b *backupSim) configure() (err error) {
 	if b.policy, err = policy.Parse(o.Config.Volume.Policy); err != nil {
 		return err
 	}
-	b.policy.Ack = policy.Ack(a["ack"])
+	if a["ack"] != ackInFolder {
+		b.policy.Ack = policy.Ack(a["ack"])
+	}
 	b.ledger.layouts = []policy.Copies{b.policy.Copies}
 	o.Config.Volume.Policy = b.policy.String()
 	// Old data must be deleted sooner than the line can replace it.

@@ -152,7 +152,7 @@ func (b *backupSim) newCheckpoint() error {
 // relayout adds the drives for other copies, and sets these.
 func (b *backupSim) relayout() error {
 	p, err := parseCopies(b.args["copies"])
-	if err != nil || b.policy.Ack == policy.AckRemote && !hasBucket(b.args["copies"]) {
+	if err != nil || b.script.store["ack"] != "" && !hasBucket(b.args["copies"]) {
 		return err
 	}
 	for _, d := range b.newDrivesFor(p.Copies) {

@@ -86,12 +86,57 @@ func (r *lagRig) lookup(name string) (a fsapi.Attr, err error) {
 	return a, err
 }
 
+// parent returns the directory of a path, which it creates if need be, and the last name.
+func (r *lagRig) parent(name string) (fsapi.Ino, string) {
+	r.t.Helper()
+	dir, base := path.Split(name)
+	if dir == "" {
+		return fsapi.RootIno, base
+	}
+	a, err := r.lookup(path.Clean(dir))
+	if errors.Is(err, fsapi.NotExist) {
+		above, last := r.parent(path.Clean(dir))
+		a, err = r.Local.Mknod(r.ctx, fsapi.Root, above, last, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: 0o750})
+	}
+	r.must(err)
+	return a.Ino, base
+}
+
+func (r *lagRig) rename(from, to string) {
+	r.t.Helper()
+	fromDir, fromName := r.parent(from)
+	toDir, toName := r.parent(to)
+	r.must(r.Local.Rename(r.ctx, fsapi.Root, fromDir, fromName, toDir, toName, 0))
+}
+
+func (r *lagRig) remove(name string) {
+	r.t.Helper()
+	dir, base := r.parent(name)
+	r.must(r.Local.Unlink(r.ctx, fsapi.Root, dir, base))
+}
+
+// set changes a file in the metadata itself, where a door would ask for more, such as a bucket.
+func (r *lagRig) set(name string, fn func(*meta.Tx, *meta.Inode) error) {
+	r.t.Helper()
+	a, err := r.lookup(name)
+	r.must(err)
+	_, err = r.Meta.Update(r.ctx, r.Volume, kv.UpdateOptions{}, func(tx *meta.Tx) error {
+		in, err := tx.Inode(a.Ino)
+		if err != nil {
+			return err
+		}
+		return fn(tx, in)
+	})
+	r.must(err)
+}
+
 // write puts random bytes at the start of a file, which it creates if need be, and commits them.
 func (r *lagRig) write(name string, size int) []byte {
 	r.t.Helper()
 	data := make([]byte, size)
 	_, _ = r.rng.Read(data)
-	_, f, err := r.Local.Create(r.ctx, fsapi.Root, fsapi.RootIno, name, vfs.NewNode{Mode: 0o644}, vfs.OpenWrite)
+	dir, base := r.parent(name)
+	_, f, err := r.Local.Create(r.ctx, fsapi.Root, dir, base, vfs.NewNode{Mode: 0o644}, vfs.OpenWrite)
 	r.must(err)
 	_, err = f.WriteAt(r.ctx, data, 0)
 	r.must(errors.Join(err, f.Close(), r.Local.FlushAll()))
@@ -303,6 +348,64 @@ func TestRemoteAckKeepsLastWholeContent(t *testing.T) {
 	r.write("db", 2*large)
 	r.gc(true)
 	r.fire().has(map[string][]byte{"db": db, "log": log, "lost+found": nil})
+}
+
+// A database must match its log, also if another folder of its volume cannot go back.
+func TestVolumeGoesBackAroundPromises(t *testing.T) {
+	t.Parallel()
+	for name, protect := range map[string]func(r *lagRig){
+		"remote": func(r *lagRig) {
+			r.set("safe", func(tx *meta.Tx, in *meta.Inode) error { return tx.SetPolicy(in, policy.Policy{Ack: policy.AckRemote}) })
+		},
+		"retention": func(r *lagRig) {
+			r.set("safe/new", func(tx *meta.Tx, in *meta.Inode) error {
+				return tx.SetRetention(in, policy.Retained{Hold: true}, false)
+			})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newLagRig(t)
+			want := map[string][]byte{}
+			for name, size := range map[string]int{
+				"pg/table": large, "pg/control": 3000, "pg/wal/1": large, "pg/dropped": large, "pg/small": 3000, "old/a/file": large, "same": large, "safe/old": large,
+			} {
+				want[name] = r.write(name, size)
+			}
+			r.set("old", func(tx *meta.Tx, in *meta.Inode) error {
+				return errors.Join(tx.SetQuota(in, meta.Quota{Bytes: 1 << 30}), tx.SetXattr(in, "user.colour", []byte("red")))
+			})
+			r.settle()
+
+			r.write("pg/table", large)
+			r.write("pg/new/index", large)
+			control := r.write("pg/control", 3000)
+			r.rename("pg/wal/1", "pg/wal/2")
+			var wal []byte
+			r.uploaded(func() { wal, want["safe/new"] = r.write("pg/wal/2", large), r.write("safe/new", large) })
+			r.remove("pg/dropped")
+			r.remove("pg/small")
+			r.rename("old", "renamed")
+			protect(r)
+			r.gc(true)
+
+			left := r.fire()
+			later := left.rescued()
+			left.has(want)
+			left.has(map[string][]byte{
+				"pg/wal/2": nil, "pg/new": nil, "renamed": nil, later + "pg/table": nil, later + "same": nil, later + "safe": nil,
+				later + "pg/control": control, later + "pg/wal/2": wal,
+			})
+			left.set("old", func(tx *meta.Tx, in *meta.Inode) error {
+				quota, err := tx.Quota(in.Ino)
+				colour, xattrErr := tx.Xattr(in.Ino, "user.colour")
+				if quota.Bytes != 1<<30 || string(colour) != "red" || in.Mode != 0o750 {
+					t.Errorf("the directory came back with mode %o, quota %+v and the attribute %q", in.Mode, quota, colour)
+				}
+				return errors.Join(err, xattrErr)
+			})
+		})
+	}
 }
 
 func TestPointOutlastsRestart(t *testing.T) {

@@ -175,6 +175,10 @@ func acksRemote(tx *Tx, f *AffectedFile) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+	return tx.acksRemote(in)
+}
+
+func (tx *Tx) acksRemote(in *Inode) (bool, error) {
 	p, err := tx.EffectivePolicy(in)
 	return p.Ack == policy.AckRemote, err
 }
@@ -291,27 +295,38 @@ const revertStep = 1024
 // RevertFile gives a file the content that it had in an earlier state, or else that of the file which then had its path. It changes
 // nothing if it returns ErrNoEarlierFile, fsapi.Immutable, or fsapi.Lost: that content cannot be read either.
 func (x *Incomplete) RevertFile(ctx context.Context, f *LateFile, then kv.Reader) error {
-	s := x.Store
-	old := newStore(nil, Options{}).newReadTx(f.VolumeID, then)
+	old := newVolumeAt(f.VolumeID, then).tx()
 	was, err := earlierFile(old, f)
+	if err == nil {
+		err = x.checkContent(ctx, old, was)
+	}
 	if err != nil {
 		return err
 	}
-	err = x.Store.engine.View(ctx, func(now kv.Reader) error {
-		return old.scanExtents(then, was.Ino, 0, math.MaxInt64, func(e *fsapi.Extent) (bool, error) {
-			if ok, err := x.hasExtent(now, then, f.VolumeID, e); err != nil || ok {
+	return x.setContent(ctx, f.Ino, old, was)
+}
+
+// checkContent returns fsapi.Lost unless the drives that are left have a file of an earlier state.
+func (x *Incomplete) checkContent(ctx context.Context, old *Tx, was *Inode) error {
+	return x.Store.engine.View(ctx, func(now kv.Reader) error {
+		return old.scanExtents(old.r, was.Ino, 0, math.MaxInt64, func(e *fsapi.Extent) (bool, error) {
+			if ok, err := x.hasExtent(now, old.r, old.vol, e); err != nil || ok {
 				return true, err
 			}
 			return false, fsapi.Errorf(fsapi.Lost, "its earlier content is not on these drives either")
 		})
 	})
+}
+
+// setContent gives a file the content of one that has passed checkContent.
+func (x *Incomplete) setContent(ctx context.Context, ino fsapi.Ino, old *Tx, was *Inode) (err error) {
 	change := func(fn func(*Tx, *Inode) error) {
 		if err != nil {
 			return
 		}
-		_, err = s.Update(ctx, f.VolumeID, kv.UpdateOptions{}, func(tx *Tx) error {
+		_, err = x.Store.Update(ctx, old.vol, kv.UpdateOptions{}, func(tx *Tx) error {
 			tx.SkipQuotas()
-			in, err := tx.Inode(f.Ino)
+			in, err := tx.Inode(ino)
 			if err == nil {
 				err = fn(tx, in)
 			}
@@ -335,7 +350,7 @@ func (x *Incomplete) RevertFile(ctx context.Context, f *LateFile, then kv.Reader
 			break
 		}
 		off = list[len(list)-1].End()
-		err = errors.Join(err, x.importExtents(ctx, then, f.VolumeID, list))
+		err = errors.Join(err, x.importExtents(ctx, old.r, old.vol, list))
 		change(func(tx *Tx, in *Inode) error { return tx.SetExtents(in, list[0].Off, off, list) })
 	}
 	change(func(_ *Tx, in *Inode) error {

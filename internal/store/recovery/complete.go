@@ -264,7 +264,7 @@ func (c *completion) after(ctx context.Context, at checkpoint.Position, apply fu
 
 // completionReport says what a completion has changed.
 type completionReport struct {
-	volumes   []string // that went back as a whole
+	volumes   []string // that went back, as a whole or in part
 	rescued   int      // later files that were copied to lost+found
 	dir       string   // below lost+found
 	reverted  FileList // single files that went back

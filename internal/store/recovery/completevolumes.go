@@ -14,15 +14,14 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store/datadir"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // A volume without late files stays as it is. Any other goes back to the complete point as a whole, so that its files match each
-// other, and its later whole files go to lost+found. Only its late files go back, and the later snapshots with such files go, if:
-//
-//   - no file of the point has changed since, so that states cannot mix;
-//   - it uses ack=remote, whose fsyncs after the point must stay where they are (D2);
-//   - files have come under retention since;
-//   - or the point lacks some of its data.
+// other, and its later whole files go to lost+found. It goes back only in part if it uses ack=remote, whose fsyncs after the
+// point must stay where they are (D2), or if files have come under retention since. Only its late files go back if no file of the
+// point has changed since, so that states cannot mix, or if the point lacks some of its data. Unless it goes back as a whole, its
+// later snapshots with late files are deleted.
 
 // withPoint takes the late files back, given the state at c.point. It changes that engine.
 func (c *completion) withPoint(ctx context.Context, earlier kv.Engine, lacking map[fsapi.VolumeID]bool) (err error) {
@@ -46,17 +45,21 @@ func (c *completion) withPoint(ctx context.Context, earlier kv.Engine, lacking m
 	if err != nil {
 		return err
 	}
-	whole, err := c.volumesToRevert(ctx, late, then, lacking)
+	whole, inPart, err := c.volumesToRevert(ctx, late, then, lacking)
 	if err != nil {
 		return err
 	}
+	c.report.dir = "after-" + datadir.Timestamp(cmp.Or(c.point.Time, c.end.Stamp.Time()))
 	if err := c.revertVolumes(ctx, whole, then); err != nil {
+		return err
+	}
+	if err := c.revertInPart(ctx, inPart, then); err != nil {
 		return err
 	}
 	var promised []*meta.LateFile
 	for i := range late {
 		switch f := &late[i]; {
-		case whole[f.VolumeID] != "":
+		case whole[f.VolumeID] != "" || inPart[f.VolumeID] != "" && c.isDeleted(ctx, f):
 		case f.RemoteAck:
 			promised = append(promised, f)
 		default:
@@ -102,31 +105,40 @@ func (c *completion) release(ctx context.Context, late []meta.LateFile) error {
 	return nil
 }
 
-// volumesToRevert returns the volumes that go back as a whole, with their names.
-func (c *completion) volumesToRevert(ctx context.Context, late []meta.LateFile, then kv.Reader, lacking map[fsapi.VolumeID]bool) (map[fsapi.VolumeID]string, error) {
-	volumes := map[fsapi.VolumeID]string{}
+// volumeSet has the names of some volumes.
+type volumeSet map[fsapi.VolumeID]string
+
+// volumesToRevert returns the volumes that go back as a whole, and those that go back in part.
+func (c *completion) volumesToRevert(ctx context.Context, late []meta.LateFile, then kv.Reader, lacking map[fsapi.VolumeID]bool) (whole, inPart volumeSet, err error) {
+	m, candidates := c.incomplete.Store, volumeSet{}
 	for i := range late {
-		if f := &late[i]; (isNamed(f) || isReplica(ctx, c.incomplete.Store, f.VolumeID)) && !lacking[f.VolumeID] {
-			volumes[f.VolumeID] = f.Volume
+		if f := &late[i]; (isNamed(f) && !f.RemoteAck || isReplica(ctx, m, f.VolumeID)) && !lacking[f.VolumeID] {
+			candidates[f.VolumeID] = f.Volume
 		}
 	}
-	if len(volumes) == 0 {
-		return volumes, nil
+	if len(candidates) == 0 {
+		return nil, nil, nil
 	}
-	m, changed := c.incomplete.Store, map[fsapi.VolumeID]bool{}
-	err := meta.Carry{From: then, To: m}.ChangedFiles(ctx, func(v meta.Volume, _ *meta.RemainingFile) error {
+	changed := map[fsapi.VolumeID]bool{}
+	err = meta.Carry{From: then, To: m}.ChangedFiles(ctx, func(v meta.Volume, _ *meta.RemainingFile) error {
 		changed[v.ID] = true
 		return nil
 	})
-	for id := range volumes {
+	whole, inPart = volumeSet{}, volumeSet{}
+	for id, name := range candidates {
 		remote, remoteErr := m.AcksRemote(ctx, id)
 		retained, retainedErr := c.incomplete.HasLaterRetention(ctx, id, then)
-		replica := isReplica(ctx, m, id) && meta.HasVolume(then, id) // its files must be those of a snapshot of its source
-		if err = errors.Join(err, remoteErr, retainedErr); !replica && (!changed[id] || remote || retained) {
-			delete(volumes, id)
+		switch err = errors.Join(err, remoteErr, retainedErr); {
+		case isReplica(ctx, m, id) && meta.HasVolume(then, id): // its files must be those of a snapshot of its source
+			whole[id] = name
+		case !changed[id]:
+		case remote || retained:
+			inPart[id] = name
+		default:
+			whole[id] = name
 		}
 	}
-	return volumes, err
+	return whole, inPart, err
 }
 
 func isNamed(f *meta.LateFile) bool { return !f.Trashed && f.Snapshot == "" }
@@ -137,7 +149,7 @@ func isReplica(ctx context.Context, m *meta.Store, id fsapi.VolumeID) bool {
 }
 
 // revertVolumes takes volumes back to a state, and copies their later whole files to lost+found.
-func (c *completion) revertVolumes(ctx context.Context, volumes map[fsapi.VolumeID]string, then kv.Reader) (err error) {
+func (c *completion) revertVolumes(ctx context.Context, volumes volumeSet, then kv.Reader) (err error) {
 	if len(volumes) == 0 {
 		return nil
 	}
@@ -157,7 +169,6 @@ func (c *completion) revertVolumes(ctx context.Context, volumes map[fsapi.Volume
 	if err := carryBucketAccess(ctx, newest, time.Time{}); err != nil {
 		return err
 	}
-	c.report.dir = "after-" + datadir.Timestamp(cmp.Or(c.point.Time, c.end.Stamp.Time()))
 	copies := &lateFiles{meta: m, dir: c.report.dir}
 	return newest.ChangedFiles(ctx, func(v meta.Volume, f *meta.RemainingFile) error {
 		if volumes[v.ID] == "" || isReplica(ctx, m, v.ID) {
@@ -177,6 +188,50 @@ func (c *completion) revertVolumes(ctx context.Context, volumes map[fsapi.Volume
 		}
 		return ctx.Err()
 	})
+}
+
+// revertInPart takes volumes back to a state, except for their files with ack=remote or retention.
+func (c *completion) revertInPart(ctx context.Context, volumes volumeSet, then kv.Reader) (err error) {
+	now, err := c.engine.Snapshot()
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, now.Close()) }()
+	for _, id := range slices.Sorted(maps.Keys(volumes)) {
+		revert := meta.PartialRevert{Volume: id, Dir: c.report.dir, Stays: isLockedBucket, OnLater: func(path string, rescued bool) {
+			if rescued {
+				c.report.rescued++
+			} else {
+				c.report.dropped.add(path, volumes[id])
+			}
+		}}
+		if err := revert.Run(ctx, &c.incomplete, now, then); err != nil {
+			return err
+		}
+		c.report.volumes = append(c.report.volumes, volumes[id]+" (except where it has ack=remote or retention)")
+	}
+	return nil
+}
+
+// isLockedBucket reports whether a directory is an S3 bucket with files under retention. The versions of an object must stay together.
+func isLockedBucket(tx *meta.Tx, dir fsapi.Ino) (bool, error) {
+	names, err := tx.Xattrs(dir)
+	if err != nil || !slices.Contains(names, vfs.BucketXattr) {
+		return false, err
+	}
+	if err = tx.CheckMutableBelow(dir); errors.Is(err, fsapi.Immutable) {
+		return true, nil
+	}
+	return false, err
+}
+
+// isDeleted reports whether a late file is certainly gone.
+func (c *completion) isDeleted(ctx context.Context, f *meta.LateFile) bool {
+	err := c.incomplete.Store.View(ctx, f.VolumeID, func(tx *meta.Tx) error {
+		_, err := tx.Inode(f.Ino)
+		return err
+	})
+	return isNamed(f) && errors.Is(err, fsapi.Stale)
 }
 
 // revertVolume takes one volume back, and reports its later snapshots.
