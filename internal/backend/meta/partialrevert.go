@@ -13,14 +13,17 @@ import (
 
 // PartialRevert takes a volume back to an earlier state, except for what was promised to stay: directories and files with
 // ack=remote in either state, and files under retention. It compares the two trees by path. A later file moves to lost+found, or is
-// deleted if it is not whole, and an earlier one is created again. Snapshots and the trash stay as they are.
+// deleted if it is not whole, and an earlier one is created again: in lost+found, if its place stays taken. Snapshots and the trash stay as they are.
 type PartialRevert struct {
 	Volume fsapi.VolumeID
-	Dir    string // below lost+found
+	// LaterDir and EarlierDir are directories in lost+found.
+	LaterDir, EarlierDir string
 	// Stays reports whether a directory is to stay as it is, with all below it.
 	Stays func(tx *Tx, dir fsapi.Ino) (bool, error)
 	// OnLater is told of each later file that has left its place.
 	OnLater func(path string, rescued bool)
+	// OnDisplaced is told of each earlier file or directory that is in EarlierDir.
+	OnDisplaced func(path string)
 
 	x         *Incomplete
 	now, then volumeAt
@@ -49,6 +52,7 @@ type place struct {
 }
 
 func (p *place) name() string { return p.names[len(p.names)-1] }
+func (p *place) path() string { return "/" + path.Join(p.names...) }
 
 // Run changes x.Store, of which now is a snapshot.
 func (r *PartialRevert) Run(ctx context.Context, x *Incomplete, now, then kv.Reader) error {
@@ -88,7 +92,7 @@ func (r *PartialRevert) revertDir(ctx context.Context, dir fsapi.Ino, at place) 
 		switch err := cmp.Or(nowErr, thenErr, ctx.Err()); {
 		case err != nil || onlyEarlier && p.now != nil || dir == fsapi.RootIno && name == LostAndFoundName:
 			return err
-		case isDirectory(p.now) && isDirectory(p.then): // it may have a policy of its own
+		case isDirectory(p.now) && p.then != nil && p.now.Ino == p.then.Ino: // it may have a policy of its own
 			return r.revertDir(ctx, p.now.Ino, p)
 		case promised || isUnchanged(p.now, p.then):
 			return nil
@@ -167,37 +171,76 @@ func ignoreKind(err error, kinds ...fsapi.Kind) error {
 	return err
 }
 
-// revertEntry replaces the later entry at a place with the earlier one. They are not both directories.
+// revertEntry replaces the later entry at a place with the earlier one.
 func (r *PartialRevert) revertEntry(ctx context.Context, p place) error {
-	if promised, err := r.isPromised(p); err != nil || promised {
-		return err
+	promised, err := r.isPromised(p)
+	if err == nil && p.then != nil {
+		err = r.x.checkContent(ctx, r.then.tx(), p.then)
 	}
-	if p.then != nil {
-		if err := r.x.checkContent(ctx, r.then.tx(), p.then); err != nil {
-			return ignoreKind(err, fsapi.Lost) // the later file is all there is
-		}
+	if err != nil {
+		return ignoreKind(err, fsapi.Lost) // the later file is all there is
+	}
+	if promised {
+		return r.keepReplaced(ctx, p)
 	}
 	if p.now != nil {
-		// It stays if it holds something promised, or if lost+found cannot take its path.
-		if err := r.removeLater(ctx, p); err != nil {
-			return ignoreKind(err, fsapi.NotEmpty, fsapi.Immutable, fsapi.NameTooLong, fsapi.Exist, fsapi.NotDir)
-		}
+		err = r.removeLater(ctx, p)
 	}
+	if err == nil && p.then != nil {
+		err = r.createEarlier(ctx, p)
+	}
+	// The place stays taken if it holds something promised, if lost+found cannot take its path, or if a volume has its name now.
+	if err == nil || ignoreKind(err, fsapi.NotEmpty, fsapi.Immutable, fsapi.Lost, fsapi.NameTooLong, fsapi.Exist, fsapi.NotDir, fsapi.NotPermitted) != nil {
+		return err
+	}
+	return r.displaceEarlier(ctx, p)
+}
+
+// keepReplaced keeps the earlier file of a place whose later one is under retention and not whole.
+func (r *PartialRevert) keepReplaced(ctx context.Context, p place) error {
+	if p.now == nil || p.now.Flags&HasRetention == 0 {
+		return nil
+	}
+	if whole, err := r.isWhole(ctx, p.now); err != nil || whole {
+		return err
+	}
+	return r.displaceEarlier(ctx, p)
+}
+
+func (r *PartialRevert) isWhole(ctx context.Context, later *Inode) (bool, error) {
+	return r.x.IsWhole(ctx, r.now.r, &RemainingFile{Inode: later, Volume: r.Volume})
+}
+
+// displaceEarlier copies the earlier entry of a place, if there is one, to lost+found.
+func (r *PartialRevert) displaceEarlier(ctx context.Context, p place) error {
 	if p.then == nil {
 		return nil
 	}
+	err := r.update(ctx, p, func(tx *Tx, _ *Inode) error {
+		dir, err := tx.LostAndFound(append([]string{r.EarlierDir}, p.names[:len(p.names)-1]...)...)
+		if err == nil {
+			p.parent = dir.Ino
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	r.OnDisplaced(p.path())
 	return r.createEarlier(ctx, p)
 }
 
 // update runs a transaction on the parent of a place.
 func (r *PartialRevert) update(ctx context.Context, p place, fn func(tx *Tx, parent *Inode) error) error {
 	_, err := r.x.Store.Update(ctx, r.Volume, kv.UpdateOptions{}, func(tx *Tx) error {
-		tx.SkipQuotas()
-		tx.AllowAnyDepth()
 		parent, err := tx.Inode(p.parent)
 		if err != nil {
 			return err
 		}
+		tx.SkipQuotas()
+		tx.SkipQuotasOf(parent)
+		tx.IgnoreVolumeQuota()
+		tx.AllowAnyDepth()
 		return fn(tx, parent)
 	})
 	return err
@@ -208,8 +251,8 @@ func (r *PartialRevert) removeLater(ctx context.Context, p place) (err error) {
 	whole := false
 	if isDirectory(p.now) {
 		err = r.revertDir(ctx, p.now.Ino, place{names: p.names, now: p.now})
-	} else {
-		whole, err = r.x.IsWhole(ctx, r.now.r, &RemainingFile{Inode: p.now, Volume: r.Volume})
+	} else if whole, err = r.isWhole(ctx, p.now); err == nil && !whole {
+		err = r.checkEarlierSelf(ctx, p.now)
 	}
 	if err != nil {
 		return err
@@ -224,16 +267,26 @@ func (r *PartialRevert) removeLater(ctx context.Context, p place) (err error) {
 		case !whole:
 			return tx.Unlink(parent, p.name(), in, UnlinkDelete)
 		}
-		to, err := tx.LostAndFound(append([]string{r.Dir}, p.names[:len(p.names)-1]...)...)
+		to, err := tx.LostAndFound(append([]string{r.LaterDir}, p.names[:len(p.names)-1]...)...)
 		if err != nil {
 			return err
 		}
 		return tx.Rename(parent, p.name(), in, to, p.name(), nil, false, UnlinkDelete)
 	})
 	if err == nil && !isDirectory(p.now) {
-		r.OnLater("/"+path.Join(p.names...), whole)
+		r.OnLater(p.path(), whole)
 	}
 	return err
+}
+
+// checkEarlierSelf returns fsapi.Lost if a file was not whole in the earlier state either, under whatever name. What is left of it must stay.
+func (r *PartialRevert) checkEarlierSelf(ctx context.Context, later *Inode) error {
+	old := r.then.tx()
+	was, err := old.Inode(later.Ino)
+	if err != nil {
+		return ignoreKind(err, fsapi.Stale, fsapi.NotExist)
+	}
+	return r.x.checkContent(ctx, old, was)
 }
 
 // createEarlier copies the earlier entry to its empty place.
@@ -257,11 +310,14 @@ func (r *PartialRevert) createEarlier(ctx context.Context, p place) error {
 			return err
 		}
 		ino = in.Ino
-		return r.copySettings(tx, in, was)
+		if err := r.copySettings(tx, in, was); err != nil || in.Type != fsapi.TypeRegular {
+			return err
+		}
+		return r.enlist(tx, in, was)
 	})
 	switch {
 	case err != nil:
-		return ignoreKind(err, fsapi.NotPermitted) // a volume has got the name of a deleted directory
+		return err
 	case isDirectory(was):
 		return r.revertDir(ctx, ino, place{names: p.names, then: was})
 	case was.Nlink > 1:
@@ -274,10 +330,10 @@ func (r *PartialRevert) createEarlier(ctx context.Context, p place) error {
 }
 
 // copySettings gives a new inode the extended attributes, policy and quota of an earlier one. A retention has ended, or the
-// file would still be there.
+// file would still be there, and the former paths belong to entries of the trash.
 func (r *PartialRevert) copySettings(tx *Tx, in, was *Inode) error {
 	err := (&RemainingFile{Inode: was, Volume: r.Volume}).Xattrs(r.then.r, func(name string, value []byte) error {
-		if name == fsapi.RetentionXattr {
+		if name == fsapi.RetentionXattr || name == formerPathsXattr {
 			return nil
 		}
 		return tx.CopyXattr(in, name, value)
@@ -297,4 +353,20 @@ func (r *PartialRevert) copySettings(tx *Tx, in, was *Inode) error {
 		return err
 	}
 	return tx.SetQuota(in, quota)
+}
+
+// enlist puts a new file on the lists of upkeep: of the uploads to clean up, and of the files that are to come under retention.
+func (r *PartialRevert) enlist(tx *Tx, in, was *Inode) error {
+	_, isUpload, err := r.then.r.Get(be64(uploadsKey(nil, r.Volume), uint64(was.Ino)))
+	if err != nil {
+		return err
+	}
+	if isUpload {
+		return AddUpload(tx, in.Ino)
+	}
+	p, err := tx.EffectivePolicy(in)
+	if err != nil || !p.Retention.On() {
+		return err
+	}
+	return tx.AddAutoCommit(AutoCommit{Ino: in.Ino, Due: tx.s.Ages().Trusted.Add(p.Retention.Grace)})
 }

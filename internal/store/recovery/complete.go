@@ -75,6 +75,10 @@ func (c *completion) run(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, c.scratch.Close()) }()
+	if c.end.Epoch == 0 { // the metadata is not from the log, which has its history all the same, or else none
+		log, _ := checkpoint.Restore(ctx, c.logs, c.keys.StoreKey(), nil)
+		c.end.Epoch, c.end.CheckpointSeq = log.Epoch, log.CheckpointSeq
+	}
 	earlier, lacking, err := c.loadPoint(ctx, m)
 	if err != nil {
 		return err
@@ -192,7 +196,8 @@ func (c *completion) loadPoint(ctx context.Context, m *meta.Store) (state kv.Eng
 		return slices.ContainsFunc(s.Want, func(w fsapi.CopySpec) bool { return !w.Evictable && c.tiers[w.Tier] })
 	}
 	var best *meta.Shortfall
-	for _, p := range slices.CompactFunc(points, func(a, b meta.CompletePoint) bool { return positionOf(a) == positionOf(b) }) {
+	points = slices.CompactFunc(points, func(a, b meta.CompletePoint) bool { return positionOf(a) == positionOf(b) })
+	for i, p := range slices.Concat(points, c.earlierHeads(ctx)) {
 		if state, err = c.load(ctx, positionOf(p)); err != nil {
 			return nil, nil, err
 		}
@@ -208,7 +213,7 @@ func (c *completion) loadPoint(ctx context.Context, m *meta.Store) (state kv.Eng
 			c.point = p
 			return state, nil, err
 		}
-		if best == nil || lacks.Bytes < best.Bytes {
+		if recorded := i < len(points); recorded && (best == nil || lacks.Bytes < best.Bytes) {
 			c.point, best = p, &lacks
 		}
 	}
@@ -217,6 +222,18 @@ func (c *completion) loadPoint(ctx context.Context, m *meta.Store) (state kv.Eng
 	}
 	state, err = c.load(ctx, positionOf(c.point))
 	return state, best.Deleted, err
+}
+
+// earlierHeads returns the ends of the logs that are behind the restored one. A drive on a slow line may not have reached its
+// first point, while another has later metadata. Its own newest state can be complete all the same.
+func (c *completion) earlierHeads(ctx context.Context) (list []meta.CompletePoint) {
+	for _, d := range c.logs {
+		if head, err := checkpoint.Head(ctx, d, c.keys.StoreKey()); err == nil && head.Stamp != 0 && head.Stamp < c.end.Stamp {
+			list = append(list, meta.CompletePoint{Epoch: head.Epoch, Seq: head.Seq, Time: head.Stamp.Time()})
+		}
+	}
+	slices.SortFunc(list, func(a, b meta.CompletePoint) int { return b.Time.Compare(a.Time) })
+	return list
 }
 
 func positionOf(p meta.CompletePoint) checkpoint.Position {
@@ -266,11 +283,15 @@ func (c *completion) after(ctx context.Context, at checkpoint.Position, apply fu
 type completionReport struct {
 	volumes   []string // that went back, as a whole or in part
 	rescued   int      // later files that were copied to lost+found
-	dir       string   // below lost+found
+	stamp     string   // the time of the point, for names in lost+found
+	displaced FileList // earlier files and directories that are in lost+found
 	reverted  FileList // single files that went back
 	dropped   FileList // later files, or later versions, that are left out
 	snapshots FileList // later ones that are left out
 }
+
+func (r *completionReport) laterDir() string   { return "after-" + r.stamp }
+func (r *completionReport) earlierDir() string { return "before-" + r.stamp }
 
 func (c *completion) changed() bool {
 	return len(c.report.volumes) > 0 || c.report.reverted.Count+c.report.dropped.Count+c.report.snapshots.Count > 0
@@ -287,9 +308,10 @@ func (c *completion) lines(remedy string) []string {
 		lines = append(lines, fmt.Sprintf("these volumes are as of %s: %s", at, strings.Join(r.volumes, ", ")))
 	}
 	if r.rescued > 0 {
-		lines = append(lines, fmt.Sprintf("later files that are whole are in /lost+found/%s of their volume: %d", r.dir, r.rescued))
+		lines = append(lines, fmt.Sprintf("later files that are whole are in /lost+found/%s of their volume: %d", r.laterDir(), r.rescued))
 	}
 	return slices.Concat(lines,
+		r.displaced.Lines("these paths have a later file that must stay, so their earlier state is in /lost+found/"+r.earlierDir()+":"),
 		r.reverted.Lines("these files have their last content that is whole:"),
 		r.dropped.Lines("these later files, or their later versions, are not whole, and are left out:"),
 		r.snapshots.Lines("these later snapshots are left out:"))

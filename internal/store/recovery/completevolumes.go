@@ -3,6 +3,7 @@ package recovery
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -49,7 +50,7 @@ func (c *completion) withPoint(ctx context.Context, earlier kv.Engine, lacking m
 	if err != nil {
 		return err
 	}
-	c.report.dir = "after-" + datadir.Timestamp(cmp.Or(c.point.Time, c.end.Stamp.Time()))
+	c.report.stamp = datadir.Timestamp(cmp.Or(c.point.Time, c.end.Stamp.Time()))
 	if err := c.revertVolumes(ctx, whole, then); err != nil {
 		return err
 	}
@@ -169,7 +170,7 @@ func (c *completion) revertVolumes(ctx context.Context, volumes volumeSet, then 
 	if err := carryBucketAccess(ctx, newest, time.Time{}); err != nil {
 		return err
 	}
-	copies := &lateFiles{meta: m, dir: c.report.dir}
+	copies := &lateFiles{meta: m, dir: c.report.laterDir()}
 	return newest.ChangedFiles(ctx, func(v meta.Volume, f *meta.RemainingFile) error {
 		if volumes[v.ID] == "" || isReplica(ctx, m, v.ID) {
 			return nil
@@ -198,31 +199,33 @@ func (c *completion) revertInPart(ctx context.Context, volumes volumeSet, then k
 	}
 	defer func() { err = errors.Join(err, now.Close()) }()
 	for _, id := range slices.Sorted(maps.Keys(volumes)) {
-		revert := meta.PartialRevert{Volume: id, Dir: c.report.dir, Stays: isLockedBucket, OnLater: func(path string, rescued bool) {
+		revert := meta.PartialRevert{Volume: id, LaterDir: c.report.laterDir(), EarlierDir: c.report.earlierDir(), Stays: isVersionedBucket}
+		revert.OnDisplaced = func(path string) { c.report.displaced.add(path, volumes[id]) }
+		revert.OnLater = func(path string, rescued bool) {
 			if rescued {
 				c.report.rescued++
 			} else {
 				c.report.dropped.add(path, volumes[id])
 			}
-		}}
+		}
 		if err := revert.Run(ctx, &c.incomplete, now, then); err != nil {
 			return err
 		}
-		c.report.volumes = append(c.report.volumes, volumes[id]+" (except where it has ack=remote or retention)")
+		c.report.volumes = append(c.report.volumes, volumes[id]+" (except for files with ack=remote, retention or S3 versions)")
 	}
 	return nil
 }
 
-// isLockedBucket reports whether a directory is an S3 bucket with files under retention. The versions of an object must stay together.
-func isLockedBucket(tx *meta.Tx, dir fsapi.Ino) (bool, error) {
-	names, err := tx.Xattrs(dir)
-	if err != nil || !slices.Contains(names, vfs.BucketXattr) {
-		return false, err
+// isVersionedBucket reports whether a directory is an S3 bucket with versions, which must stay together.
+func isVersionedBucket(tx *meta.Tx, dir fsapi.Ino) (bool, error) {
+	text, err := tx.Xattr(dir, vfs.BucketXattr)
+	if errors.Is(err, fsapi.NoAttr) {
+		return false, nil
 	}
-	if err = tx.CheckMutableBelow(dir); errors.Is(err, fsapi.Immutable) {
-		return true, nil
+	var settings struct {
+		Versioning string `json:"versioning"`
 	}
-	return false, err
+	return json.Unmarshal(text, &settings) == nil && settings.Versioning != "", err
 }
 
 // isDeleted reports whether a late file is certainly gone.
