@@ -58,7 +58,7 @@ func (r *rebuild) acceptLoss(ctx context.Context, dryRun bool) (out RestoreResul
 		return out, err
 	}
 	if out.journalGap != nil {
-		return r.closeGap(ctx, &out.Plan)
+		return r.closeGap(ctx, &out.Plan, nil)
 	}
 	r.pending.Current = true
 	return out, r.skipHarmlessGap(ctx)
@@ -113,8 +113,8 @@ func (r *rebuild) surveyGap(ctx context.Context, s *staged, loss *bucket.Loss) (
 	return r.surveyContent(ctx, s, r.visible.drives())
 }
 
-// closeGap executes the result of planGap, which the user has accepted, up to the commit.
-func (r *rebuild) closeGap(ctx context.Context, plan *Plan) (RestoreResult, error) {
+// closeGap executes the result of planGap, which the user has accepted, up to the commit. adjust may be nil.
+func (r *rebuild) closeGap(ctx context.Context, plan *Plan, adjust func(context.Context, *staged) error) (RestoreResult, error) {
 	t := &bucketTarget{r: r}
 	load := func(_ context.Context, s *staged) (err error) {
 		if s.end.Stamp, err = lastStamp(s.engine); err != nil {
@@ -127,7 +127,7 @@ func (r *rebuild) closeGap(ctx context.Context, plan *Plan) (RestoreResult, erro
 		s.pending = pendingRecord{JournalGap: true, Spares: r.pending.Spares}
 		return nil
 	}
-	return r.replace(ctx, procedure{target: t, load: load, consent: consent{acceptLoss: true}, probed: true})
+	return r.replace(ctx, procedure{target: t, load: load, adjust: adjust, consent: consent{acceptLoss: true}, probed: true})
 }
 
 // skipHarmlessGap makes a checkpoint. A start refuses even a gap that has taken no batch, such as a lost fence.

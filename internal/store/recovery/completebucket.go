@@ -33,17 +33,26 @@ func (r *rebuild) hasLateData(ctx context.Context) (_ bool, err error) {
 	return (&completion{drives: r.visible.drives()}).findLate(ctx, m)
 }
 
+// completeInBucket is makeComplete for metadata that is staged in the bucket.
+func (r *rebuild) completeInBucket(ctx context.Context, s *staged) error {
+	if err := r.lookAround(ctx, s.meta); err != nil {
+		return err
+	}
+	s.from = r.visible.drives()
+	return r.makeComplete(ctx, s)
+}
+
 var errUnchanged = errors.New("the completion has changed nothing")
 
 // completeBucket applies a completion to the metadata in the bucket, which keeps the replaced state for an undo.
 func (r *rebuild) completeBucket(ctx context.Context) error {
 	load := func(_ context.Context, s *staged) (err error) {
-		s.Sources, s.from, s.pending.Spares = []string{r.Config.Engine.URL}, r.visible.drives(), r.pending.Spares
+		s.Sources, s.pending.Spares = []string{r.Config.Engine.URL}, r.pending.Spares
 		s.end.Stamp, err = lastStamp(s.engine)
 		return err
 	}
 	adjust := func(ctx context.Context, s *staged) error {
-		if err := r.makeComplete(ctx, s); err != nil {
+		if err := r.completeInBucket(ctx, s); err != nil {
 			return err
 		}
 		if len(s.Unfinished) == 0 {

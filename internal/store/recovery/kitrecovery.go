@@ -290,12 +290,12 @@ func (k *KitRecovery) unlockShared(ctx context.Context, r *rebuild) error {
 	}
 	r.checking = true
 	if k.gapPlan, err = r.planGap(ctx); err == nil && k.gapPlan.journalGap == nil {
-		k.late, err = r.hasLateData(ctx)
+		if k.late, err = r.hasLateData(ctx); k.late {
+			k.req.Notify("the newest data had not reached the drives that were found: the files go back to their last complete state, if there is one")
+		}
+		k.late = k.late || err != nil // the completion looks again
 	}
 	r.checking = false
-	if k.late {
-		k.req.Notify("the newest data had not reached the drives that were found: the files go back to their last complete state, if there is one")
-	}
 	if k.gapPlan.journalGap != nil {
 		k.req.Notify("the bucket has all metadata as of " + k.gapPlan.As.Format(time.RFC3339))
 		for _, line := range k.gapPlan.Lines(true) {

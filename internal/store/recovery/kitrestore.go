@@ -322,13 +322,17 @@ func (r *kitRebuild) installShared(ctx context.Context) error {
 	if err := r.letServerOpen(ctx); err != nil {
 		return err
 	}
-	if err := r.allowResume(); err != nil {
+	if r.late { // before a server may finish the recovery, which it would do without this
+		if err := r.run.completeBucket(ctx); err != nil {
+			return err
+		}
+	}
+	if err := r.allowResume(); err != nil || r.gapPlan.journalGap == nil {
 		return err
 	}
-	if r.gapPlan.journalGap != nil {
-		_, err = r.run.closeGap(ctx, &r.gapPlan)
-	} else if r.late {
-		err = r.run.completeBucket(ctx)
+	out, err := r.run.closeGap(ctx, &r.gapPlan, r.run.completeInBucket)
+	for _, line := range out.Unfinished {
+		r.run.notify(line)
 	}
 	return err
 }

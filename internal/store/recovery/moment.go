@@ -23,16 +23,28 @@ func (r *rebuild) loadMoment(ctx context.Context, s *staged, from []drive.Drive)
 	m := moment{at: s.at}
 	// A drive that cannot be listed is reported by the restore.
 	if newest, _ := checkpoint.NewestStamp(ctx, from, r.Keys.StoreKey()); isAhead(newest.Time(), now) && !s.at.After(now) {
-		err := (&checkpoint.Gap{}).Later(from, r.Keys.StoreKey())(ctx, func(b kv.Batch) error { return m.observe(b.Stamp, meta.DateOf(b), now) })
+		var next kv.Seq
+		err := (&checkpoint.Gap{}).Later(from, r.Keys.StoreKey())(ctx, func(b kv.Batch) error {
+			if b.Seq != next { // the missing batches may have had a later date
+				m.date = time.Time{}
+			}
+			next = b.Seq + 1
+			return m.observe(b.Stamp, meta.DateOf(b), now)
+		})
 		if err != nil && !errors.Is(err, checkpoint.ErrStop) {
 			return err
 		}
 	}
 	if m.until.Time().After(s.at) {
 		s.asOf = m.reached.UTC()
-		return r.loadLog(ctx, s, from, func(ctx context.Context, from []drive.Drive, key []byte, apply func(kv.Batch) error) (checkpoint.Restored, error) {
+		err := r.loadLog(ctx, s, from, func(ctx context.Context, from []drive.Drive, key []byte, apply func(kv.Batch) error) (checkpoint.Restored, error) {
 			return checkpoint.RestoreUntil(ctx, from, key, m.until, apply)
 		})
+		if err == nil && s.end.Stamp < m.until {
+			return fsapi.Errorf(fsapi.NotExist, "the metadata has a gap before that time, and the clock was wrong at the last change before the gap. "+
+				"To go back to that change, give --at %s", s.end.Stamp.Time().UTC().Format(time.RFC3339Nano))
+		}
+		return err
 	}
 	err := r.loadLog(ctx, s, from, func(ctx context.Context, from []drive.Drive, key []byte, apply func(kv.Batch) error) (checkpoint.Restored, error) {
 		return checkpoint.RestoreAt(ctx, from, key, s.at, apply)

@@ -164,7 +164,7 @@ func (r *RemoteAck) upload(ctx context.Context) error {
 // flushUntilInBucket updates the copies of the metadata. It returns as soon as a bucket has batch seq, because
 // another drive may hang.
 func (r *RemoteAck) flushUntilInBucket(ctx context.Context, seq kv.Seq) error {
-	if r.o.Shared { // the copies on the drives follow at their own pace
+	if r.engineSuffices() { // the copies on the drives follow at their own pace
 		return r.o.Engine.Sync(ctx)
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -181,10 +181,27 @@ func (r *RemoteAck) flushUntilInBucket(ctx context.Context, seq kv.Seq) error {
 	return r.o.Backups.Flush(ctx)
 }
 
+// engineSuffices reports whether the metadata is safe once a shared engine has it. Not so if a bucket follows a disk: the engine
+// may then get a later write before the bucket has its data, and a recovery looks for the synced state in the bucket's log (D34).
+func (r *RemoteAck) engineSuffices() bool {
+	if !r.o.Shared {
+		return false
+	}
+	var bucket, disk bool
+	for _, d := range r.o.Backups.Status().Drives {
+		kind := r.o.Drives.Kind(d.ID)
+		bucket, disk = bucket || kind == drives.KindBucket, disk || kind == drives.KindDir
+	}
+	return !bucket || !disk
+}
+
 // inBucket reports whether a bucket has the metadata up to a batch.
 func (r *RemoteAck) inBucket(seq kv.Seq) bool {
-	if r.o.Shared {
-		return r.o.Engine.DurableSeq() >= seq
+	if r.o.Shared && r.o.Engine.DurableSeq() < seq {
+		return false
+	}
+	if r.engineSuffices() {
+		return true
 	}
 	st := r.o.Backups.Status()
 	buckets := slices.DeleteFunc(st.Drives, func(d checkpoint.DriveStatus) bool { return r.o.Drives.Kind(d.ID) != drives.KindBucket })
