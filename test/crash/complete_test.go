@@ -18,6 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/store"
@@ -45,6 +46,9 @@ type lagRig struct {
 	disk *osfstest.Mem
 	o    store.Options
 	rng  *rand.ChaCha8
+
+	lost   string              // the path of a file that a recovery may report
+	damage func(*osfstest.Mem) // changes what a fire leaves; may be nil
 }
 
 func newLagRig(t *testing.T, tune ...func(*config.Config)) *lagRig {
@@ -209,17 +213,20 @@ func (r *lagRig) fireSparing(paths ...string) *lagRig {
 		r.must(left.disk.RemoveAll(nasPath))
 		left.o.Config.Drives = nil
 	}
+	if r.damage != nil {
+		r.damage(left.disk)
+	}
 	left.o.Machine.DiskOf = path.Base
 	req := recovery.RebuildRequest{From: paths, Machine: left.o.Machine, ServerGone: true, Notify: func(text string) { r.t.Log(text) }}
 	r.must(recovery.Rebuild(r.ctx, teststore.Opener(left.o), left.o.Config, req, func(e api.FsckEvent) error {
-		if e.Problem != "" && !strings.HasPrefix(e.Problem, "drive disk") && !strings.HasPrefix(e.Problem, "drive nas-old") {
+		if expected := r.lost != "" && strings.Contains(e.Problem, r.lost); e.Problem != "" && !expected && !strings.HasPrefix(e.Problem, "drive disk") && !strings.HasPrefix(e.Problem, "drive nas-old") {
 			r.t.Errorf("the recovery reports: %+v", e)
 		}
 		return nil
 	}))
 	left.open()
 	r.must(left.Meta.Segments(r.ctx, fsapi.SegmentID{}, func(s meta.SegmentUse) bool {
-		if s.Condemned.IsZero() && s.FindCopy(fsapi.CopySpec{Tier: "cold", Replicas: 1}) == nil {
+		if r.lost == "" && s.Condemned.IsZero() && s.FindCopy(fsapi.CopySpec{Tier: "cold", Replicas: 1}) == nil {
 			r.t.Errorf("status would count this segment as lost: %+v", s)
 		}
 		return true
@@ -368,12 +375,14 @@ func TestVolumeGoesBackAroundPromises(t *testing.T) {
 			r := newLagRig(t)
 			want := map[string][]byte{}
 			for name, size := range map[string]int{
-				"pg/table": large, "pg/control": 3000, "pg/wal/1": large, "pg/dropped": large, "pg/small": 3000, "old/a/file": large, "same": large, "safe/old": large,
+				"pg/table": large, "pg/control": 3000, "pg/wal/1": large, "pg/dropped": large, "pg/small": 3000, "same": large, "safe/old": large,
 			} {
 				want[name] = r.write(name, size)
 			}
+			want["old/a/file"] = r.write("first-name/a/file", large)
+			r.rename("first-name", "old")
 			r.set("old", func(tx *meta.Tx, in *meta.Inode) error {
-				return errors.Join(tx.SetQuota(in, meta.Quota{Bytes: 1 << 30}), tx.SetXattr(in, "user.colour", []byte("red")))
+				return errors.Join(tx.SetQuota(in, meta.Quota{Bytes: 1 << 30, Inodes: 2}), tx.SetXattr(in, "user.colour", []byte("red")))
 			})
 			r.settle()
 
@@ -386,6 +395,8 @@ func TestVolumeGoesBackAroundPromises(t *testing.T) {
 			r.remove("pg/dropped")
 			r.remove("pg/small")
 			r.rename("old", "renamed")
+			r.write("old/other", 3000) // the same path, without the rights and limits of the first
+			r.set("pg", func(tx *meta.Tx, in *meta.Inode) error { return tx.SetQuota(in, meta.Quota{Inodes: 1}) })
 			protect(r)
 			r.gc(true)
 
@@ -393,7 +404,7 @@ func TestVolumeGoesBackAroundPromises(t *testing.T) {
 			later := left.rescued()
 			left.has(want)
 			left.has(map[string][]byte{
-				"pg/wal/2": nil, "pg/new": nil, "renamed": nil, later + "pg/table": nil, later + "same": nil, later + "safe": nil,
+				"pg/wal/2": nil, "pg/new": nil, "renamed": nil, "old/other": nil, later + "pg/table": nil, later + "same": nil, later + "safe": nil,
 				later + "pg/control": control, later + "pg/wal/2": wal,
 			})
 			left.set("old", func(tx *meta.Tx, in *meta.Inode) error {
@@ -406,6 +417,64 @@ func TestVolumeGoesBackAroundPromises(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A file that cannot go back does not cost the one that it has replaced.
+func TestRetainedLateFileKeepsItsPredecessor(t *testing.T) {
+	t.Parallel()
+	r := newLagRig(t)
+	old := r.write("report", large)
+	r.settle()
+	r.write("report", large)
+	r.set("report", func(tx *meta.Tx, in *meta.Inode) error {
+		return tx.SetRetention(in, policy.Retained{Hold: true}, false)
+	})
+	r.lost = "/report"
+	left := r.fire()
+	left.has(map[string][]byte{left.rescued() + "report": old})
+}
+
+// A disk that sleeps gets no metadata, so a point on it would never be confirmed, and keep deleted data for ever.
+func TestSleepingTierHasNoPoint(t *testing.T) {
+	t.Parallel()
+	r := newLagRig(t, func(c *config.Config) { c.Drives[1].Spindown = true })
+	r.write("film", large)
+	r.upload(r.pending())
+	r.must(r.Upkeep.Points.Advance(r.ctx))
+	if list, err := r.Upkeep.Points.Status(r.ctx); err != nil || len(list) > 0 {
+		t.Errorf("points: %+v, %v", list, err)
+	}
+}
+
+// The successor of a NAS can have later metadata than the NAS, which has the data.
+func TestDriveBehindTheOthersIsWhole(t *testing.T) {
+	t.Parallel()
+	r := newLagRig(t)
+	db := r.write("db", large)
+	r.upload(r.pending())
+	r.must(r.Backups.Update(r.ctx))
+	behind := r.disk.CrashClone(rand.New(rand.NewPCG(1, 1)), osfstest.CrashKeep)
+	_, err := r.DriveManager.Add(r.ctx, api.DriveAdd{Name: "other", Path: nasPath + "2", Tier: "cold"})
+	r.must(err)
+	r.write("db", large)
+	r.must(r.Backups.Renew(r.ctx))
+	r.damage = func(disk *osfstest.Mem) {
+		r.must(errors.Join(disk.RemoveAll(nasPath), copyTree(behind, disk, nasPath)))
+	}
+	r.fireSparing(nasPath, nasPath+"2").has(map[string][]byte{"db": db})
+}
+
+func copyTree(from, to osfs.FS, name string) error {
+	names, err := from.ReadDir(name)
+	if err != nil {
+		data, err := osfs.ReadFile(from, name)
+		return errors.Join(err, osfs.ReplaceFile(to, name, data, 0o600))
+	}
+	err = to.MkdirAll(name, 0o700)
+	for _, below := range names {
+		err = errors.Join(err, copyTree(from, to, path.Join(name, below)))
+	}
+	return err
 }
 
 func TestPointOutlastsRestart(t *testing.T) {
@@ -476,6 +545,8 @@ func TestEmptiedDriveStaysUntilAnotherCanRestore(t *testing.T) {
 		r.must(r.Upkeep.MoveOff(r.ctx, s.ID, old, by))
 		return true
 	}))
+	r.must(r.Close(r.ctx)) // a server does not remember which drive has the point
+	r.open()
 	if err := r.Upkeep.CheckHandover(r.ctx, old); !errors.Is(err, fsapi.Busy) {
 		t.Fatalf("only the old drive can restore the point, and it may go: %v", err)
 	}
@@ -560,7 +631,8 @@ func TestPointIsPartialAfterChangeOfPolicy(t *testing.T) {
 	}
 	r.must(r.Close(r.ctx)) // no round is running then
 	r.open()
-	r.must(r.Backups.Update(r.ctx))
+	_, err = r.Upkeep.Points.Status(r.ctx) // a point counts again once the drive has the batches up to this first look
+	r.must(errors.Join(err, r.Backups.Update(r.ctx)))
 	if list, err := r.Upkeep.Points.Status(r.ctx); err != nil || len(list) != 1 || !list[0].Partial {
 		t.Fatalf("the NAS lacks the file, and the point is %+v: %v", list, err)
 	}

@@ -309,6 +309,11 @@ func (h *Drives) driveNote(ctx context.Context, id fsapi.DriveID, counted *redun
 	if held == 0 && quarantined > 0 && h.drives.Set.State(id) != drive.Offline {
 		return quarantineNote(rec.Name, quarantined), nil
 	}
+	if held == 0 {
+		if err := h.upkeep.LacksForHandover(ctx, id); err != nil {
+			return "it holds no files any more, but do not pull its disk yet: " + err.Error(), nil
+		}
+	}
 	text := pullText(held, only, bytes, readable)
 	if t, err := h.meta.Timeline(ctx); err == nil && t.Awaits(id) && !readable {
 		text += ". But the last recovery could not read it, and it may have newer files"

@@ -21,6 +21,8 @@ func (b *Manager) Restores(ctx context.Context, id fsapi.DriveID, epoch uint64, 
 	switch {
 	case b.o.Drives.IsSparedCopy(id):
 		return fsapi.Errorf(fsapi.NotSupported, "the drive is in the bucket of the metadata")
+	case b.o.Drives.SleepsWithoutCopy(id):
+		return fsapi.Errorf(fsapi.NotSupported, "the drive spins down")
 	case s == nil || !slices.ContainsFunc(b.Status().Drives, func(d checkpoint.DriveStatus) bool { return d.ID == id }):
 		return fsapi.Errorf(fsapi.Busy, "drive %v gets no copy of the metadata now", id)
 	}

@@ -240,6 +240,12 @@ func (t *Table) BackupDrives() []drive.Drive {
 	return slices.DeleteFunc(awake, func(d drive.Drive) bool { return t.IsSparedCopy(d.Info().ID) })
 }
 
+// SleepsWithoutCopy reports whether a drive gets no copy of the metadata because it spins down, and another does not.
+func (t *Table) SleepsWithoutCopy(id fsapi.DriveID) bool {
+	rec, _ := t.Record(id)
+	return rec.Spindown && slices.ContainsFunc(t.records(), func(o meta.DriveRecord) bool { return !o.Spindown && WantedState(o) != drive.Retired })
+}
+
 // IsSparedCopy reports whether a drive gets no copy of the metadata because it is in the engine's bucket.
 func (t *Table) IsSparedCopy(id fsapi.DriveID) bool {
 	engine := &t.o.Node.Config.Engine

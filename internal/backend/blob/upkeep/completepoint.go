@@ -159,12 +159,17 @@ func (k *pointKeeper) lags(ctx context.Context, tier string) (bool, error) {
 	var own, hotter bool
 	for _, rec := range recs {
 		hotter = hotter || fsapi.TierRank(rec.Tier) < fsapi.TierRank(tier)
-		own = own || rec.Tier == tier && !errors.Is(k.o.MetadataCopies.Restores(ctx, rec.ID, 0, 0), fsapi.NotSupported)
+		own = own || rec.Tier == tier && k.takesLog(ctx, rec.ID)
 	}
 	if !own || !hotter {
 		return false, nil
 	}
 	return k.o.Meta.UsesTier(ctx, tier)
+}
+
+// takesLog reports whether a drive gets the log of the metadata whenever it is present.
+func (k *pointKeeper) takesLog(ctx context.Context, id fsapi.DriveID) bool {
+	return !errors.Is(k.o.MetadataCopies.Restores(ctx, id, 0, 0), fsapi.NotSupported)
 }
 
 // step ends the rounds that have nothing left to copy, and confirms the points that the drives have. It calls no drive.
@@ -186,7 +191,7 @@ func (k *pointKeeper) confirm(ctx context.Context, tier string, t *tierPoints) e
 	if err != nil {
 		return err
 	}
-	ids := k.staying(recs, tier)
+	ids := k.staying(ctx, recs, tier)
 	if len(ids) == 0 {
 		ids = k.drivesOf(tier)
 	}
@@ -195,7 +200,11 @@ func (k *pointKeeper) confirm(ctx context.Context, tier string, t *tierPoints) e
 		if !slices.ContainsFunc(recs, func(rec meta.DriveRecord) bool { return rec.ID == p.on }) {
 			p.on = 0
 		}
-		switch on, err := k.checkPoint(ctx, ids, p); {
+		on, err := k.checkPoint(ctx, ids, p)
+		if err != nil && i == 0 && !p.confirmed() { // as after a start: it may be on a leaving drive
+			on, err = k.checkPoint(ctx, k.drivesOf(tier), p)
+		}
+		switch {
 		case err == nil:
 			p.on = on
 			t.points, t.gaveUp, t.progress = t.points[i:], false, k.o.Clock.Now()
@@ -210,15 +219,18 @@ func (k *pointKeeper) confirm(ctx context.Context, tier string, t *tierPoints) e
 	return nil
 }
 
-// staying returns the drives of a tier that are not being emptied, reachable or not.
-func (k *pointKeeper) staying(recs []meta.DriveRecord, tier string) (ids []fsapi.DriveID) {
+// staying returns the drives of a tier that take the log and are not being emptied, reachable or not.
+func (k *pointKeeper) staying(ctx context.Context, recs []meta.DriveRecord, tier string) (ids []fsapi.DriveID) {
 	for _, rec := range recs {
-		leaving := k.o.Drives.State(rec.ID).Leaving() || k.o.Leaving != nil && k.o.Leaving(rec.ID)
-		if rec.Tier == tier && !leaving {
+		if rec.Tier == tier && !k.isLeaving(rec.ID) && k.takesLog(ctx, rec.ID) {
 			ids = append(ids, rec.ID)
 		}
 	}
 	return ids
+}
+
+func (k *pointKeeper) isLeaving(id fsapi.DriveID) bool {
+	return k.o.Drives.State(id).Leaving() || k.o.Leaving != nil && k.o.Leaving(id)
 }
 
 // checkPoint returns one of some drives that has the record of a point, and can restore it. It returns fsapi.NotExist if
@@ -226,7 +238,7 @@ func (k *pointKeeper) staying(recs []meta.DriveRecord, tier string) (ids []fsapi
 func (k *pointKeeper) checkPoint(ctx context.Context, ids []fsapi.DriveID, p *point) (fsapi.DriveID, error) {
 	copies, open, missed := k.o.MetadataCopies, 0, 0
 	for _, id := range ids {
-		if _, err := k.o.Drives.Drive(id); err != nil {
+		if _, err := k.o.Drives.Drive(id); err != nil || !k.takesLog(ctx, id) {
 			continue
 		}
 		if open++; copies.Lacks(id, uint64(p.record)) != nil {
