@@ -60,7 +60,11 @@ func (h *Drives) removeDrive(ctx context.Context, req api.DriveRemove) (api.Driv
 	if err != nil {
 		return api.Drive{}, err
 	}
-	if err := h.confirmWithout(ctx, req.Name, drives.GivenUpLosses(&only, "drive "+req.Name)...); err != nil {
+	losses := drives.GivenUpLosses(&only, "drive "+req.Name)
+	if len(losses) > 0 {
+		losses[len(losses)-1] += h.earlierStateAdvice(id)
+	}
+	if err := h.confirmWithout(ctx, req.Name, losses...); err != nil {
 		return api.Drive{}, err
 	}
 	// Read the last failure before retire restarts the rebuild, so that the reply does not race with the new job.
@@ -326,6 +330,9 @@ func (h *Drives) driveNote(ctx context.Context, id fsapi.DriveID, counted *redun
 		default:
 			text += ". Keep its disk afterwards: " + other + " is there, too"
 		}
+	}
+	if only > 0 {
+		text += h.earlierStateAdvice(id)
 	}
 	if held == 0 && h.drives.Successor(id) == 0 {
 		text += ". " + shell.Inline("strake drive remove %s", rec.Name) + " forgets it"

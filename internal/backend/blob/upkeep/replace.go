@@ -66,7 +66,7 @@ func (mg *migrator) runReplace(ctx context.Context, t *job.Task) error {
 		}
 		if n := r.lost.Load(); n > 0 {
 			return errors.Join(m.jobError(nil, "segments could not be copied"), fsapi.Errorf(fsapi.Corrupt,
-				"%d segments cannot be read without the old drive: bring it back, or accept their loss with 'strake drive remove --lose'", n))
+				"%d segments cannot be read without the old drive: bring it back, or read its note in 'strake drive list' before you accept their loss with 'strake drive remove --lose'", n))
 		}
 		if err := m.jobError(nil, "segments could not be copied"); err != nil {
 			return err
