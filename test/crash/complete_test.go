@@ -434,6 +434,51 @@ func TestRetainedLateFileKeepsItsPredecessor(t *testing.T) {
 	left.has(map[string][]byte{left.rescued() + "report": old})
 }
 
+// What fsync has brought to the bucket stays there, also if the file then leaves the folder with ack=remote.
+func TestSyncedFileOutlastsItsPolicy(t *testing.T) {
+	t.Parallel()
+	ack := func(r *lagRig, ack policy.Ack) {
+		r.set("safe", func(tx *meta.Tx, in *meta.Inode) error { return tx.SetPolicy(in, policy.Policy{Ack: ack}) })
+	}
+	for name, leave := range map[string]func(*lagRig) string{
+		"file moved":     func(r *lagRig) string { r.rename("safe/dir/file", "file"); return "file" },
+		"folder moved":   func(r *lagRig) string { r.rename("safe/dir", "dir"); return "dir/file" },
+		"policy removed": func(r *lagRig) string { ack(r, ""); return "safe/dir/file" },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newLagRig(t)
+			r.write("safe/old", large)
+			r.settle()
+			ack(r, policy.AckRemote)
+			var synced []byte
+			r.uploaded(func() { synced = r.write("safe/dir/file", large) })
+			at := leave(r)
+			r.write(at, 2*large)
+			r.write("film", large)
+			r.fire().has(map[string][]byte{at: synced, "film": nil})
+		})
+	}
+}
+
+// A move to another volume is a copy and a deletion. If the copy has not arrived, the original must not be gone.
+func TestMoveToAnotherVolumeKeepsOriginal(t *testing.T) {
+	t.Parallel()
+	r := newLagRig(t)
+	photo := r.write("album/photo", large)
+	r.must(r.Volumes.Create(r.ctx, "archive", "", "", r.o.Config.Volume.Policy, meta.Quota{}))
+	archive, err := r.Volumes.Get("archive")
+	r.must(err)
+	r.settle()
+	main := r.Local
+	r.Local = archive.Local
+	r.write("photo", large)
+	r.Local = main
+	r.remove("album/photo")
+	left := r.fire()
+	left.has(map[string][]byte{"album/photo": nil, left.rescued() + "album/photo": photo})
+}
+
 // A disk that sleeps gets no metadata, so a point on it would never be confirmed, and keep deleted data for ever.
 func TestSleepingTierHasNoPoint(t *testing.T) {
 	t.Parallel()

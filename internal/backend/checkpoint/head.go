@@ -33,6 +33,25 @@ func NewestStamp(ctx context.Context, drives []drive.Drive, storeKey []byte) (cl
 	return head.Stamp, err
 }
 
+// Ends returns the last batch of each gapless part of the log on some drives, the newest first. It leaves out those that it cannot read.
+func Ends(ctx context.Context, drives []drive.Drive, storeKey []byte) (list []Position) {
+	c := readCatalog(ctx, drives)
+	for _, base := range slices.Backward(c.checkpoints()) {
+		chain, end := chainFrom(base.last, c.groupsOf(base.epoch))
+		if n := len(list); n > 0 && list[n-1].Epoch == base.epoch && list[n-1].Seq <= end {
+			continue
+		}
+		last := append([]blobID{base}, chain...)[len(chain)]
+		for _, d := range c.locations[last] {
+			if b, err := openBlob(ctx, d, last, storeKey); err == nil {
+				list = append(list, Position{Epoch: base.epoch, Seq: end, Stamp: b.stamp})
+				break
+			}
+		}
+	}
+	return list
+}
+
 func (c *catalog) head(ctx context.Context, storeKey []byte) (Position, error) {
 	head, err := c.shippedHead(ctx, storeKey)
 	if err != nil || head.Stamp == 0 {

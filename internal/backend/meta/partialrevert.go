@@ -68,6 +68,34 @@ func (r *PartialRevert) Run(ctx context.Context, x *Incomplete, now, then kv.Rea
 	return r.revertDir(ctx, fsapi.RootIno, place{now: later, then: earlier})
 }
 
+// KeepDeleted copies a file of the earlier state to EarlierDir if it has been deleted, and no other has its path. It does not need Run.
+func (r *PartialRevert) KeepDeleted(ctx context.Context, x *Incomplete, then kv.Reader, f *RemainingFile) error {
+	if r.x == nil {
+		r.x, r.then, r.created = x, newVolumeAt(r.Volume, then), map[fsapi.Ino]fsapi.Ino{}
+	}
+	p, deleted := place{names: append(slices.Clip(f.Dirs), f.Name), parent: fsapi.RootIno, then: f.Inode}, false
+	err := x.Store.View(ctx, r.Volume, func(tx *Tx) error {
+		in, err := tx.Inode(f.Ino)
+		if err := ignoreKind(err, fsapi.Stale); err != nil || in != nil && in.Nlink > 0 {
+			return err
+		}
+		if in, err = tx.Inode(fsapi.RootIno); err != nil {
+			return err
+		}
+		for i := 0; i < len(p.names) && err == nil; i++ {
+			in, err = tx.Lookup(in.Ino, p.names[i])
+		}
+		deleted = err != nil
+		return ignoreKind(err, fsapi.NotExist, fsapi.NotDir)
+	})
+	if err == nil && deleted {
+		if err = x.checkContent(ctx, r.then.tx(), f.Inode); err == nil {
+			return r.displaceEarlier(ctx, p)
+		}
+	}
+	return ignoreKind(err, fsapi.Lost, fsapi.Stale, fsapi.NotExist) // the last two: its volume is deleted, too
+}
+
 // revertDir reverts the entries of the directories at a place. dir is the one in Incomplete.Store.
 func (r *PartialRevert) revertDir(ctx context.Context, dir fsapi.Ino, at place) error {
 	if at.now != nil {

@@ -47,11 +47,16 @@ type completion struct {
 
 // makeComplete applies a completion to the staged metadata. Call it after lookAround.
 func (r *rebuild) makeComplete(ctx context.Context, s *staged) error {
+	return r.completeFor(ctx, s, r.visible.drives())
+}
+
+// completeFor is makeComplete for the given drives.
+func (r *rebuild) completeFor(ctx context.Context, s *staged, left []drive.Drive) error {
 	scratch, err := r.scratch("point")
 	if err != nil {
 		return err
 	}
-	c := completion{engine: s.engine, end: s.end, logs: s.from, drives: r.visible.drives(), keys: r.Keys, scratch: scratch, adopts: true}
+	c := completion{engine: s.engine, end: s.end, logs: s.from, drives: left, keys: r.Keys, scratch: scratch, adopts: true}
 	if !r.alone {
 		c.returns = func(rec meta.DriveRecord) bool { return rec.Kind == drives.KindNode }
 	}
@@ -197,7 +202,7 @@ func (c *completion) loadPoint(ctx context.Context, m *meta.Store) (state kv.Eng
 	}
 	var best *meta.Shortfall
 	points = slices.CompactFunc(points, func(a, b meta.CompletePoint) bool { return positionOf(a) == positionOf(b) })
-	for i, p := range slices.Concat(points, c.earlierHeads(ctx)) {
+	for i, p := range slices.Concat(points, c.earlierEnds(ctx)) {
 		if state, err = c.load(ctx, positionOf(p)); err != nil {
 			return nil, nil, err
 		}
@@ -224,15 +229,17 @@ func (c *completion) loadPoint(ctx context.Context, m *meta.Store) (state kv.Eng
 	return state, best.Deleted, err
 }
 
-// earlierHeads returns the ends of the logs that are behind the restored one. A drive on a slow line may not have reached its
-// first point, while another has later metadata. Its own newest state can be complete all the same.
-func (c *completion) earlierHeads(ctx context.Context) (list []meta.CompletePoint) {
-	for _, d := range c.logs {
-		if head, err := checkpoint.Head(ctx, d, c.keys.StoreKey()); err == nil && head.Stamp != 0 && head.Stamp < c.end.Stamp {
-			list = append(list, meta.CompletePoint{Epoch: head.Epoch, Seq: head.Seq, Time: head.Stamp.Time()})
+// maxEarlierEnds bounds the states that are loaded on the chance that they are complete.
+const maxEarlierEnds = 3
+
+// earlierEnds returns the last states before the restored one at which the log breaks off. A drive on a slow line may have skipped
+// its first point on the way to a later checkpoint. What it had before can be complete all the same.
+func (c *completion) earlierEnds(ctx context.Context) (list []meta.CompletePoint) {
+	for _, end := range checkpoint.Ends(ctx, c.logs, c.keys.StoreKey()) {
+		if end.Stamp < c.end.Stamp && len(list) < maxEarlierEnds {
+			list = append(list, meta.CompletePoint{Epoch: end.Epoch, Seq: end.Seq, Time: end.Stamp.Time()})
 		}
 	}
-	slices.SortFunc(list, func(a, b meta.CompletePoint) int { return b.Time.Compare(a.Time) })
 	return list
 }
 
@@ -294,7 +301,7 @@ func (r *completionReport) laterDir() string   { return "after-" + r.stamp }
 func (r *completionReport) earlierDir() string { return "before-" + r.stamp }
 
 func (c *completion) changed() bool {
-	return len(c.report.volumes) > 0 || c.report.reverted.Count+c.report.dropped.Count+c.report.snapshots.Count > 0
+	return len(c.report.volumes) > 0 || c.report.displaced.Count+c.report.reverted.Count+c.report.dropped.Count+c.report.snapshots.Count > 0
 }
 
 // lines describes the changes. remedy says how to get the newest state if the drive with its data still exists.
@@ -311,7 +318,7 @@ func (c *completion) lines(remedy string) []string {
 		lines = append(lines, fmt.Sprintf("later files that are whole are in /lost+found/%s of their volume: %d", r.laterDir(), r.rescued))
 	}
 	return slices.Concat(lines,
-		r.displaced.Lines("these paths have a later file that must stay, so their earlier state is in /lost+found/"+r.earlierDir()+":"),
+		r.displaced.Lines("these files were deleted or replaced later, maybe by one that is not whole, and are in /lost+found/"+r.earlierDir()+":"),
 		r.reverted.Lines("these files have their last content that is whole:"),
 		r.dropped.Lines("these later files, or their later versions, are not whole, and are left out:"),
 		r.snapshots.Lines("these later snapshots are left out:"))

@@ -25,23 +25,54 @@ import (
 // later snapshots with late files are deleted.
 
 // withPoint takes the late files back, given the state at c.point. It changes that engine.
-func (c *completion) withPoint(ctx context.Context, earlier kv.Engine, lacking map[fsapi.VolumeID]bool) (err error) {
-	then, err := earlier.Snapshot()
+func (c *completion) withPoint(ctx context.Context, earlier kv.Engine, lacking map[fsapi.VolumeID]bool) error {
+	var late []meta.LateFile
+	var remote bool // some policy has had ack=remote since the point
+	err := earlier.View(ctx, func(then kv.Reader) (err error) {
+		if remote, err = meta.HasRemoteAck(then); err == nil {
+			err = c.incomplete.Relocate(ctx, then)
+		}
+		if err != nil {
+			return err
+		}
+		err = c.after(ctx, positionOf(c.point), func(b kv.Batch, _ bool) error {
+			remote = remote || slices.ContainsFunc(b.Ops, meta.SetsRemoteAck)
+			return c.incomplete.Unpack(ctx, b)
+		})
+		if err == nil {
+			late, err = c.incomplete.LateFiles(ctx, then)
+		}
+		return err
+	})
 	if err != nil {
 		return err
 	}
-	closeThen := func() {
-		if then != nil {
-			err, then = errors.Join(err, then.Close()), nil
+	if files := mayBePromised(late, remote); len(files) > 0 {
+		if err := c.revertPromised(ctx, files, earlier, positionOf(c.point)); err != nil {
+			return err
+		}
+		if earlier, err = c.load(ctx, positionOf(c.point)); earlier == nil {
+			return cmp.Or(err, error(fsapi.Errorf(fsapi.IO, "the last complete state cannot be read a second time: try again")))
 		}
 	}
-	defer closeThen()
-	if err := c.incomplete.Relocate(ctx, then); err != nil {
+	if err := earlier.View(ctx, func(then kv.Reader) error { return c.revertOthers(ctx, then, lacking) }); err != nil {
 		return err
 	}
-	if err := c.after(ctx, positionOf(c.point), func(b kv.Batch, _ bool) error { return c.incomplete.Unpack(ctx, b) }); err != nil {
-		return err
+	return c.release(ctx, late)
+}
+
+// mayBePromised returns the late files with ack=remote, and with formerly also those that may have had it.
+func mayBePromised(late []meta.LateFile, formerly bool) (files []*meta.LateFile) {
+	for i := range late {
+		if f := &late[i]; f.RemoteAck || formerly && isNamed(f) {
+			files = append(files, f)
+		}
 	}
+	return files
+}
+
+// revertOthers takes back to the point what is still late after revertPromised.
+func (c *completion) revertOthers(ctx context.Context, then kv.Reader, lacking map[fsapi.VolumeID]bool) error {
 	late, err := c.incomplete.LateFiles(ctx, then)
 	if err != nil {
 		return err
@@ -57,23 +88,34 @@ func (c *completion) withPoint(ctx context.Context, earlier kv.Engine, lacking m
 	if err := c.revertInPart(ctx, inPart, then); err != nil {
 		return err
 	}
-	var promised []*meta.LateFile
 	for i := range late {
-		switch f := &late[i]; {
-		case whole[f.VolumeID] != "" || inPart[f.VolumeID] != "" && c.isDeleted(ctx, f):
-		case f.RemoteAck:
-			promised = append(promised, f)
-		default:
-			if err := c.revertFile(ctx, f, then); err != nil {
-				return err
-			}
+		f := &late[i]
+		if done := f.RemoteAck || whole[f.VolumeID] != "" || inPart[f.VolumeID] != "" && c.isDeleted(ctx, f); done {
+			continue
+		}
+		if err := c.revertFile(ctx, f, then); err != nil {
+			return err
 		}
 	}
-	closeThen()
-	if err := cmp.Or(err, c.revertPromised(ctx, promised, earlier, positionOf(c.point))); err != nil {
-		return err
+	return c.keepOriginals(ctx, then)
+}
+
+// keepOriginals copies the files of the point that are still deleted to lost+found, if a later file has lost content. That may
+// have been their copy, as after a move to another volume.
+func (c *completion) keepOriginals(ctx context.Context, then kv.Reader) error {
+	if c.report.dropped.Count+c.report.reverted.Count == 0 {
+		return nil
 	}
-	return c.release(ctx, late)
+	m, revert := c.incomplete.Store, &meta.PartialRevert{}
+	return meta.Carry{From: then, To: m}.ChangedFiles(ctx, func(v meta.Volume, f *meta.RemainingFile) error {
+		if revert.Volume != v.ID {
+			revert = c.newPartialRevert(v.ID, v.Name)
+		}
+		if isReplica(ctx, m, v.ID) {
+			return nil
+		}
+		return revert.KeepDeleted(ctx, &c.incomplete, then, f)
+	})
 }
 
 // withoutPoint takes back only the files with ack=remote. The other late ones stay, and are reported as lost: this is a first upload,
@@ -83,13 +125,15 @@ func (c *completion) withoutPoint(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var promised []*meta.LateFile
-	for i := range late {
-		if late[i].RemoteAck {
-			promised = append(promised, &late[i])
-		}
+	var remote bool
+	err = c.engine.View(ctx, func(now kv.Reader) (err error) {
+		remote, err = meta.HasRemoteAck(now)
+		return err
+	})
+	if err == nil {
+		err = c.revertPromised(ctx, mayBePromised(late, remote), nil, checkpoint.Position{})
 	}
-	if err := c.revertPromised(ctx, promised, nil, checkpoint.Position{}); err != nil {
+	if err != nil {
 		return err
 	}
 	return c.release(ctx, late)
@@ -199,21 +243,26 @@ func (c *completion) revertInPart(ctx context.Context, volumes volumeSet, then k
 	}
 	defer func() { err = errors.Join(err, now.Close()) }()
 	for _, id := range slices.Sorted(maps.Keys(volumes)) {
-		revert := meta.PartialRevert{Volume: id, LaterDir: c.report.laterDir(), EarlierDir: c.report.earlierDir(), Stays: isVersionedBucket}
-		revert.OnDisplaced = func(path string) { c.report.displaced.add(path, volumes[id]) }
-		revert.OnLater = func(path string, rescued bool) {
-			if rescued {
-				c.report.rescued++
-			} else {
-				c.report.dropped.add(path, volumes[id])
-			}
-		}
-		if err := revert.Run(ctx, &c.incomplete, now, then); err != nil {
+		if err := c.newPartialRevert(id, volumes[id]).Run(ctx, &c.incomplete, now, then); err != nil {
 			return err
 		}
 		c.report.volumes = append(c.report.volumes, volumes[id]+" (except for files with ack=remote, retention or S3 versions)")
 	}
 	return nil
+}
+
+func (c *completion) newPartialRevert(id fsapi.VolumeID, volume string) *meta.PartialRevert {
+	return &meta.PartialRevert{
+		Volume: id, LaterDir: c.report.laterDir(), EarlierDir: c.report.earlierDir(), Stays: isVersionedBucket,
+		OnDisplaced: func(path string) { c.report.displaced.add(path, volume) },
+		OnLater: func(path string, rescued bool) {
+			if rescued {
+				c.report.rescued++
+			} else {
+				c.report.dropped.add(path, volume)
+			}
+		},
+	}
 }
 
 // isVersionedBucket reports whether a directory is an S3 bucket with versions, which must stay together.
@@ -277,7 +326,7 @@ func (c *completion) revertFile(ctx context.Context, f *meta.LateFile, then kv.R
 	return err
 }
 
-// revertPromised gives each late file with ack=remote its last whole state. The search begins at the newest checkpoint,
+// revertPromised gives each late file that has or had ack=remote its last whole state. The search begins at the newest checkpoint,
 // or at an earlier state, which may be nil, if the log is gapless from there.
 func (c *completion) revertPromised(ctx context.Context, files []*meta.LateFile, earlier kv.Engine, at checkpoint.Position) (err error) {
 	if len(files) == 0 {

@@ -209,11 +209,16 @@ func (k *KitRecovery) Try(ctx context.Context) (asOf time.Time, err error) {
 	return asOf, err
 }
 
-// nameUnreadable tells the user which files a recovery could not read. It stages the metadata in a temporary directory,
+// nameUnreadable tells the user which files a recovery would take back, or could not read. It stages the metadata in a temporary directory,
 // encrypted with a key that only this process has.
 func (k *KitRecovery) nameUnreadable(ctx context.Context, r *rebuild) {
 	r.FS, r.Dir.Path, r.notify = readonly.Ephemeral(r.FS), os.TempDir(), func(string) {}
-	survey := func(ctx context.Context, s *staged) error { return r.surveyContent(ctx, s, r.finder.drives()) }
+	survey := func(ctx context.Context, s *staged) error {
+		if err := r.completeFor(ctx, s, r.finder.drives()); err != nil {
+			return err
+		}
+		return r.surveyContent(ctx, s, r.finder.drives())
+	}
 	var out RestoreResult
 	err := r.useScratchDir()
 	if err == nil {
@@ -222,7 +227,7 @@ func (k *KitRecovery) nameUnreadable(ctx context.Context, r *rebuild) {
 	if err != nil {
 		k.req.Notify("cannot tell which files need the missing drives: " + problem.OneLine(err))
 	}
-	for _, line := range out.ContentLines(0) {
+	for _, line := range slices.Concat(out.Unfinished, out.ContentLines(0)) {
 		k.req.Notify(line)
 	}
 }
