@@ -66,7 +66,7 @@ func (o *observer) setStatus(status *health.Survival) {
 }
 
 // ask returns what status says now, or nil if that would take time.
-func (o *observer) ask(ctx context.Context) *api.Survival {
+func (o *observer) ask(ctx context.Context, settle func()) *api.Survival {
 	answer := make(chan *api.Survival, 1)
 	go func() {
 		o.mu.Lock()
@@ -102,7 +102,7 @@ func (b *backupSim) observe() (stop func()) {
 			if clock.Sleep(ctx, clock.Real, time.Duration(r.Int64N(int64(mean<<n)))) != nil {
 				return
 			}
-			o.ask(b.ctx)
+			o.ask(b.ctx, b.settle)
 			t := &trap{caught: make(chan struct{}), released: make(chan struct{})}
 			t.countdown.Store(1 + r.Int32N(4<<r.IntN(4)))
 			o.trap.Store(t)
@@ -121,8 +121,8 @@ func (b *backupSim) observe() (stop func()) {
 
 func (b *backupSim) takeInstant(seed uint64) {
 	o := &b.observer
-	settle()
-	in := &instant{seed: seed, status: o.ask(b.ctx), time: time.Now(), buckets: map[*simDrive]objects{}}
+	b.settle()
+	in := &instant{seed: seed, status: o.ask(b.ctx, b.settle), time: time.Now(), buckets: map[*simDrive]objects{}}
 	if in.stale = in.status == nil; in.stale {
 		in.status = o.last.Load()
 	} else if n := b.store; n != nil {

@@ -103,20 +103,17 @@ func (s *sim) isReturning(d *simDrive) bool {
 	return d.responds() && !refused && (state == drive.Offline || state == drive.Suspect)
 }
 
-// settling is held by the one goroutine that may call synctest.Wait.
-var settling sync.Mutex
-
 // settle returns when all other goroutines are blocked. No time passes.
-func settle() {
-	settling.Lock()
-	defer settling.Unlock()
+func (s *sim) settle() {
+	s.settling.Lock()
+	defer s.settling.Unlock()
 	synctest.Wait()
 }
 
 // awaitDriveCalls waits until all goroutines are blocked, and no call for a segment that began before is still delayed.
 func (s *sim) awaitDriveCalls() {
 	for deadline := time.Now().Add(maxCallDelay); time.Now().Before(deadline); time.Sleep(time.Second) {
-		settle()
+		s.settle()
 		if !slices.ContainsFunc(s.drives, func(d *simDrive) bool { return d.delayed.Load() > 0 }) {
 			return
 		}

@@ -31,6 +31,7 @@ type sim struct {
 	rng      *rand.Rand // of the current step
 	log      *slog.Logger
 	clock    simClock
+	settling sync.Mutex // held by the one goroutine that may call synctest.Wait
 
 	options    store.Options
 	bigWrites  bool // one client writes some large files

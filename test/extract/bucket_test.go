@@ -115,9 +115,9 @@ func testBucketStoreBehindDisk(s *store) {
 	server := harness.Serve(s, s.command(start))
 	s.sh(`head -c 2M /dev/urandom > old; head -c 2M /dev/urandom > new; mkdir disk
 		$strake drive set main --tier cold; $strake drive add disk $PWD/disk --no-mirror; $strake policy set / copies=hot:1,cold:1
-		$strake put old /thesis; $strake kit new --output kit; $strake flush --copies
-		$strake drive set main --state readonly; $strake put new /thesis; $strake flush`)
-	s.sh("$strake status --verbose", `the bucket has everything up to`)
+		$strake put old /thesis; $strake kit new --output kit; $strake flush --copies`)
+	s.sh("$strake status --json", `"complete_at"`)
+	s.sh("$strake drive set main --state readonly; $strake put new /thesis; $strake flush")
 	server.Kill()
 	s.sh("rm -r data; tar cf disk.tar disk; rm -r disk")
 
@@ -130,5 +130,9 @@ func testBucketStoreBehindDisk(s *store) {
 	s.sh(b.env + "tar xf disk.tar; $strake meta restore --undo --password-file password --bucket " + b.url)
 	server = harness.Serve(s, s.command(start))
 	s.sh("$strake cat /thesis | cmp - new")
-	s.check(server.Stop())
+
+	// A recovery looks for what ack=remote has promised in the drive's log, since the engine may have a later state.
+	s.sh("$strake drive set main --state online; $strake policy set / ack=remote; $strake put old /synced")
+	server.Kill()
+	s.sh(b.env + "$strake extract --password-file password --to log --drive " + strings.Replace(b.url, "?", "/drive?", 1) + "; cmp old log/main/synced")
 }

@@ -246,6 +246,16 @@ func (t *Table) SleepsWithoutCopy(id fsapi.DriveID) bool {
 	return rec.Spindown && slices.ContainsFunc(t.records(), func(o meta.DriveRecord) bool { return !o.Spindown && WantedState(o) != drive.Retired })
 }
 
+// BucketFollowsDisk reports whether a bucket drive is on a colder tier than a drive of another kind. Absent drives count, and retired ones do not.
+func (t *Table) BucketFollowsDisk() bool {
+	recs := slices.DeleteFunc(t.records(), func(rec meta.DriveRecord) bool { return WantedState(rec) == drive.Retired })
+	return slices.ContainsFunc(recs, func(bucket meta.DriveRecord) bool {
+		return bucket.Kind == KindBucket && slices.ContainsFunc(recs, func(o meta.DriveRecord) bool {
+			return o.Kind != KindBucket && fsapi.TierRank(o.Tier) < fsapi.TierRank(bucket.Tier)
+		})
+	})
+}
+
 // IsSparedCopy reports whether a drive gets no copy of the metadata because it is in the engine's bucket.
 func (t *Table) IsSparedCopy(id fsapi.DriveID) bool {
 	engine := &t.o.Node.Config.Engine

@@ -183,17 +183,7 @@ func (r *RemoteAck) flushUntilInBucket(ctx context.Context, seq kv.Seq) error {
 
 // engineSuffices reports whether the metadata is safe once a shared engine has it. Not so if a bucket follows a disk: the engine
 // may then get a later write before the bucket has its data, and a recovery looks for the synced state in the bucket's log (D34).
-func (r *RemoteAck) engineSuffices() bool {
-	if !r.o.Shared {
-		return false
-	}
-	var bucket, disk bool
-	for _, d := range r.o.Backups.Status().Drives {
-		kind := r.o.Drives.Kind(d.ID)
-		bucket, disk = bucket || kind == drives.KindBucket, disk || kind == drives.KindDir
-	}
-	return !bucket || !disk
-}
+func (r *RemoteAck) engineSuffices() bool { return r.o.Shared && !r.o.Drives.BucketFollowsDisk() }
 
 // inBucket reports whether a bucket has the metadata up to a batch.
 func (r *RemoteAck) inBucket(seq kv.Seq) bool {
