@@ -52,7 +52,7 @@ func (c *completion) withPoint(ctx context.Context, earlier kv.Engine, lacking m
 			return err
 		}
 		if earlier, err = c.load(ctx, positionOf(c.point)); earlier == nil {
-			return cmp.Or(err, error(fsapi.Errorf(fsapi.IO, "the last complete state cannot be read a second time: try again")))
+			return cmp.Or(err, fsapi.Errorf(fsapi.IO, "the last complete state cannot be read a second time: try again"))
 		}
 	}
 	if err := earlier.View(ctx, func(then kv.Reader) error { return c.revertOthers(ctx, then, lacking) }); err != nil {
