@@ -13,7 +13,8 @@ import (
 
 // PartialRevert takes a volume back to an earlier state, except for what was promised to stay: directories and files with
 // ack=remote in either state, and files under retention. It compares the two trees by path. A later file moves to lost+found, or is
-// deleted if it is not whole, and an earlier one is created again: in lost+found, if its place stays taken. Snapshots and the trash stay as they are.
+// deleted if it is not whole, and an earlier one is created again: in lost+found, if its place stays taken. Snapshots and the trash
+// stay as they are. Not for concurrent use.
 type PartialRevert struct {
 	Volume fsapi.VolumeID
 	// LaterDir and EarlierDir are directories in lost+found.
