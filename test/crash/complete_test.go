@@ -24,6 +24,7 @@ import (
 	"github.com/strakefs/strake/internal/store"
 	"github.com/strakefs/strake/internal/store/recovery"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 	"github.com/strakefs/strake/test/harness"
 	"github.com/strakefs/strake/test/teststore"
 	"github.com/strakefs/strake/test/workload"
@@ -360,11 +361,23 @@ func TestRemoteAckKeepsLastWholeContent(t *testing.T) {
 // A database must match its log, also if another folder of its volume cannot go back.
 func TestVolumeGoesBackAroundPromises(t *testing.T) {
 	t.Parallel()
-	for name, protect := range map[string]func(r *lagRig){
-		"remote": func(r *lagRig) {
-			r.set("safe", func(tx *meta.Tx, in *meta.Inode) error { return tx.SetPolicy(in, policy.Policy{Ack: policy.AckRemote}) })
+	remote := func(r *lagRig, _ map[string][]byte) {
+		r.set("safe", func(tx *meta.Tx, in *meta.Inode) error { return tx.SetPolicy(in, policy.Policy{Ack: policy.AckRemote}) })
+	}
+	for name, protect := range map[string]func(r *lagRig, want map[string][]byte){
+		"remote": remote,
+		"in a versioned bucket": func(r *lagRig, want map[string][]byte) {
+			remote(r, want)
+			want["pg/object"], want["pg/"+vfs.VersionsName+"/object/1"] = r.write("pg/object", 3000), r.write("pg/"+vfs.VersionsName+"/object/1", 3000)
+			r.set("pg/object", func(tx *meta.Tx, in *meta.Inode) error {
+				record, err := (&objectmeta.Record{Stamp: in.ContentStamp()}).Encode()
+				return errors.Join(err, tx.SetXattr(in, vfs.ObjectXattr, record))
+			})
+			r.set("pg", func(tx *meta.Tx, in *meta.Inode) error {
+				return tx.SetXattr(in, vfs.BucketXattr, []byte(`{"versioning":"Enabled"}`))
+			})
 		},
-		"retention": func(r *lagRig) {
+		"retention": func(r *lagRig, _ map[string][]byte) {
 			r.set("safe/new", func(tx *meta.Tx, in *meta.Inode) error {
 				return tx.SetRetention(in, policy.Retained{Hold: true}, false)
 			})
@@ -396,8 +409,8 @@ func TestVolumeGoesBackAroundPromises(t *testing.T) {
 			r.remove("pg/small")
 			r.rename("old", "renamed")
 			r.write("old/other", 3000) // the same path, without the rights and limits of the first
+			protect(r, want)
 			r.set("pg", func(tx *meta.Tx, in *meta.Inode) error { return tx.SetQuota(in, meta.Quota{Inodes: 1}) })
-			protect(r)
 			r.gc(true)
 
 			left := r.fire()

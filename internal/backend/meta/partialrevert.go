@@ -19,8 +19,8 @@ type PartialRevert struct {
 	Volume fsapi.VolumeID
 	// LaterDir and EarlierDir are directories in lost+found.
 	LaterDir, EarlierDir string
-	// Stays reports whether a directory is to stay as it is, with all below it.
-	Stays func(tx *Tx, dir fsapi.Ino) (bool, error)
+	// IsVersioned reports whether a directory is a bucket with versions. Below it, the entries for which IsVersion is true stay as they are.
+	IsVersioned, IsVersion func(*Tx, *Inode) (bool, error)
 	// OnLater is told of each later file that has left its place.
 	OnLater func(path string, rescued bool)
 	// OnDisplaced is told of each earlier file or directory that is in EarlierDir.
@@ -50,6 +50,7 @@ type place struct {
 	names     []string
 	parent    fsapi.Ino // in Incomplete.Store
 	now, then *Inode
+	versioned bool // it is in such a bucket
 }
 
 func (p *place) name() string { return p.names[len(p.names)-1] }
@@ -99,27 +100,21 @@ func (r *PartialRevert) KeepDeleted(ctx context.Context, x *Incomplete, then kv.
 
 // revertDir reverts the entries of the directories at a place. dir is the one in Incomplete.Store.
 func (r *PartialRevert) revertDir(ctx context.Context, dir fsapi.Ino, at place) error {
-	if at.now != nil {
-		var stays bool
-		err := r.x.Store.View(ctx, r.Volume, func(tx *Tx) (err error) {
-			stays, err = r.Stays(tx, dir)
-			return err
-		})
-		if err != nil || stays {
-			return err
-		}
-	}
 	promised, err := r.isPromised(at)
+	if err == nil && !at.versioned && at.now != nil {
+		at.versioned, err = r.IsVersioned(r.now.tx(), at.now)
+	}
 	if err != nil {
 		return err
 	}
 	visit := func(name string, onlyEarlier bool) error {
-		p := place{names: append(slices.Clip(at.names), name), parent: dir}
+		p := place{names: append(slices.Clip(at.names), name), parent: dir, versioned: at.versioned}
 		var nowErr, thenErr error
 		p.now, nowErr = r.now.entry(at.now, name)
 		p.then, thenErr = r.then.entry(at.then, name)
-		switch err := cmp.Or(nowErr, thenErr, ctx.Err()); {
-		case err != nil || onlyEarlier && p.now != nil || dir == fsapi.RootIno && name == LostAndFoundName:
+		version, versionErr := r.isVersion(p)
+		switch err := cmp.Or(nowErr, thenErr, versionErr, ctx.Err()); {
+		case err != nil || version || onlyEarlier && p.now != nil || dir == fsapi.RootIno && name == LostAndFoundName:
 			return err
 		case isDirectory(p.now) && p.then != nil && p.now.Ino == p.then.Ino: // it may have a policy of its own
 			return r.revertDir(ctx, p.now.Ino, p)
@@ -132,6 +127,16 @@ func (r *PartialRevert) revertDir(ctx context.Context, dir fsapi.Ino, at place) 
 		return err
 	}
 	return r.then.eachName(at.then, func(name string) error { return visit(name, true) })
+}
+
+func (r *PartialRevert) isVersion(p place) (bool, error) {
+	switch {
+	case p.versioned && p.now != nil:
+		return r.IsVersion(r.now.tx(), p.now)
+	case p.versioned && p.then != nil:
+		return r.IsVersion(r.then.tx(), p.then)
+	}
+	return false, nil
 }
 
 func isDirectory(in *Inode) bool { return in != nil && in.Type == fsapi.TypeDirectory }
@@ -279,7 +284,7 @@ func (r *PartialRevert) update(ctx context.Context, p place, fn func(tx *Tx, par
 func (r *PartialRevert) removeLater(ctx context.Context, p place) (err error) {
 	whole := false
 	if isDirectory(p.now) {
-		err = r.revertDir(ctx, p.now.Ino, place{names: p.names, now: p.now})
+		err = r.revertDir(ctx, p.now.Ino, place{names: p.names, now: p.now, versioned: p.versioned})
 	} else if whole, err = r.isWhole(ctx, p.now); err == nil && !whole {
 		err = r.checkEarlierSelf(ctx, p.now)
 	}
@@ -348,7 +353,7 @@ func (r *PartialRevert) createEarlier(ctx context.Context, p place) error {
 	case err != nil:
 		return err
 	case isDirectory(was):
-		return r.revertDir(ctx, ino, place{names: p.names, then: was})
+		return r.revertDir(ctx, ino, place{names: p.names, then: was, versioned: p.versioned})
 	case was.Nlink > 1:
 		r.created[was.Ino] = ino
 	}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/checkpoint"
@@ -16,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // A volume without late files stays as it is. Any other goes back to the complete point as a whole, so that its files match each
@@ -253,7 +255,7 @@ func (c *completion) revertInPart(ctx context.Context, volumes volumeSet, then k
 
 func (c *completion) newPartialRevert(id fsapi.VolumeID, volume string) *meta.PartialRevert {
 	return &meta.PartialRevert{
-		Volume: id, LaterDir: c.report.laterDir(), EarlierDir: c.report.earlierDir(), Stays: isVersionedBucket,
+		Volume: id, LaterDir: c.report.laterDir(), EarlierDir: c.report.earlierDir(), IsVersioned: isVersionedBucket, IsVersion: isVersion,
 		OnDisplaced: func(path string) { c.report.displaced.add(path, volume) },
 		OnLater: func(path string, rescued bool) {
 			if rescued {
@@ -265,9 +267,9 @@ func (c *completion) newPartialRevert(id fsapi.VolumeID, volume string) *meta.Pa
 	}
 }
 
-// isVersionedBucket reports whether a directory is an S3 bucket with versions, which must stay together.
-func isVersionedBucket(tx *meta.Tx, dir fsapi.Ino) (bool, error) {
-	text, err := tx.Xattr(dir, vfs.BucketXattr)
+// isVersionedBucket reports whether a directory is an S3 bucket with versions.
+func isVersionedBucket(tx *meta.Tx, dir *meta.Inode) (bool, error) {
+	text, err := tx.Xattr(dir.Ino, vfs.BucketXattr)
 	if errors.Is(err, fsapi.NoAttr) {
 		return false, nil
 	}
@@ -275,6 +277,20 @@ func isVersionedBucket(tx *meta.Tx, dir fsapi.Ino) (bool, error) {
 		Versioning string `json:"versioning"`
 	}
 	return json.Unmarshal(text, &settings) == nil && settings.Versioning != "", err
+}
+
+// isVersion reports whether an entry of such a bucket is an object or its history, which must stay together. A file that a mount
+// has written is neither. A directory with an Rdev holds the history of a deleted one.
+func isVersion(tx *meta.Tx, in *meta.Inode) (bool, error) {
+	if reserved := strings.HasPrefix(in.Name, vfs.S3Prefix); reserved || in.Type == fsapi.TypeDirectory {
+		return reserved || in.Rdev != 0, nil
+	}
+	text, err := tx.Xattr(in.Ino, vfs.ObjectXattr)
+	if errors.Is(err, fsapi.NoAttr) {
+		return false, nil
+	}
+	record := objectmeta.Parse(text)
+	return record.Describes(&in.Attr), err
 }
 
 // isDeleted reports whether a late file is certainly gone.
