@@ -358,6 +358,45 @@ func TestRemoteAckKeepsLastWholeContent(t *testing.T) {
 	r.fire().has(map[string][]byte{"db": db, "log": log, "lost+found": nil})
 }
 
+// A drive behind a slow line skips from checkpoint to checkpoint. The last fsync may then be in neither the point nor the newest one.
+func TestRemoteAckOutlastsSkippedLog(t *testing.T) {
+	t.Parallel()
+	r := newLagRig(t)
+	r.write("safe/db", large)
+	r.set("safe", func(tx *meta.Tx, in *meta.Inode) error { return tx.SetPolicy(in, policy.Policy{Ack: policy.AckRemote}) })
+	r.settle()
+	before := filesBelow(r.disk, nasPath)
+	var synced []byte
+	r.uploaded(func() { synced = r.write("safe/db", large) })
+	r.must(r.Backups.Update(r.ctx))
+	skipped := slices.DeleteFunc(filesBelow(r.disk, nasPath), func(name string) bool {
+		return slices.Contains(before, name) || strings.Contains(name, "/seg/")
+	})
+	if len(skipped) == 0 {
+		t.Fatal("the NAS got no part of the log")
+	}
+	r.must(r.Backups.Renew(r.ctx))
+	r.write("safe/db", large)
+	r.must(r.Backups.Renew(r.ctx))
+	r.damage = func(disk *osfstest.Mem) {
+		for _, name := range skipped {
+			r.must(disk.RemoveAll(name))
+		}
+	}
+	r.fire().has(map[string][]byte{"safe/db": synced})
+}
+
+func filesBelow(fs osfs.FS, name string) (list []string) {
+	names, err := fs.ReadDir(name)
+	if err != nil {
+		return []string{name}
+	}
+	for _, below := range names {
+		list = append(list, filesBelow(fs, path.Join(name, below))...)
+	}
+	return list
+}
+
 // A database must match its log, also if another folder of its volume cannot go back.
 func TestVolumeGoesBackAroundPromises(t *testing.T) {
 	t.Parallel()

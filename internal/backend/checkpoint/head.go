@@ -33,6 +33,20 @@ func NewestStamp(ctx context.Context, drives []drive.Drive, storeKey []byte) (cl
 	return head.Stamp, err
 }
 
+// Starts returns the checkpoint with which each gapless part of the log on some drives begins, the newest first and without a stamp.
+func Starts(ctx context.Context, drives []drive.Drive) (list []Position) {
+	c, reached := readCatalog(ctx, drives), Position{}
+	for _, base := range c.checkpoints() {
+		if base.epoch != reached.Epoch || base.last > reached.Seq {
+			list = append(list, Position{Epoch: base.epoch, Seq: base.last})
+			_, end := chainFrom(base.last, c.groupsOf(base.epoch))
+			reached = Position{Epoch: base.epoch, Seq: end}
+		}
+	}
+	slices.Reverse(list)
+	return list
+}
+
 // Ends returns the last batch of each gapless part of the log on some drives, the newest first. It leaves out those that it cannot read.
 func Ends(ctx context.Context, drives []drive.Drive, storeKey []byte) (list []Position) {
 	c := readCatalog(ctx, drives)

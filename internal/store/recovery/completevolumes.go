@@ -365,7 +365,11 @@ func (c *completion) revertPromised(ctx context.Context, files []*meta.LateFile,
 			return err
 		}
 	}
-	for _, from := range []checkpoint.Position{checkpointed, at} {
+	// A drive on a slow line skips parts of the log, and the last fsync may be in any that it has.
+	between := slices.DeleteFunc(checkpoint.Starts(ctx, c.logs), func(p checkpoint.Position) bool {
+		return !precedes(at, p) || !precedes(p, checkpointed)
+	})
+	for _, from := range slices.Concat([]checkpoint.Position{checkpointed}, between, []checkpoint.Position{at}) {
 		if from.Epoch == 0 || len(files) == 0 {
 			continue
 		}
@@ -377,6 +381,10 @@ func (c *completion) revertPromised(ctx context.Context, files []*meta.LateFile,
 		}
 	}
 	return nil
+}
+
+func precedes(a, b checkpoint.Position) bool {
+	return cmp.Or(cmp.Compare(a.Epoch, b.Epoch), cmp.Compare(a.Seq, b.Seq)) < 0
 }
 
 // revertToLastWhole replays the log into the state at a position, and returns the files that were never whole.
