@@ -1,5 +1,5 @@
-// Package sdnotify reports a process's state to its service manager, and feeds its watchdog
-// (sd_notify(3)). It must not know what the process serves.
+// Package sdnotify reports a process's state to its service manager, feeds its watchdog, and uses its
+// file descriptor store (sd_notify(3)). It must not know what the process serves.
 package sdnotify
 
 import (
@@ -10,7 +10,6 @@ import (
 	"net"
 	"os"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/clock"
@@ -18,19 +17,19 @@ import (
 
 // Notify sends a state, such as "READY=1", to the service manager. It does nothing if there is none, and ignores
 // errors.
-func Notify(state string) {
+func Notify(state string) { notify(state, nil) }
+
+// notify is Notify with ancillary data.
+func notify(state string, control []byte) {
 	addr := os.Getenv("NOTIFY_SOCKET")
 	if addr == "" {
 		return
 	}
-	if rest, abstract := strings.CutPrefix(addr, "@"); abstract {
-		addr = "\x00" + rest
-	}
-	c, err := net.DialUnix("unixgram", nil, &net.UnixAddr{Name: addr, Net: "unixgram"})
+	c, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Net: "unixgram"}) // Go sends ancillary data only on an unconnected socket
 	if err != nil {
 		return
 	}
-	_, _ = c.Write([]byte(state))
+	_, _, _ = c.WriteMsgUnix([]byte(state), control, &net.UnixAddr{Name: addr, Net: "unixgram"})
 	_ = c.Close()
 }
 
