@@ -28,6 +28,8 @@ type Options struct {
 
 	// OnPanic receives a panic of the file system and returns the status for the reply.
 	OnPanic func(any) fuse.Status
+	// OnReply, if set, is called with the id of each request after its reply was sent.
+	OnReply func(RequestID)
 	Log     *slog.Logger
 	Trace   bool // log every request at debug level
 }
@@ -39,20 +41,38 @@ type Conn struct {
 	o            Options
 	fd           int
 	capabilities uint64 // as negotiated
+	offered      uint64 // by the kernel
 
-	inflight     interruptTable
-	buffers      bufferPool
-	workers      workerPool
-	disconnected chan struct{} // closed when the kernel has ended the connection
-	goroutines   sync.WaitGroup
-	used         atomic.Bool // a request has come since the last call of Used
+	inflight   interruptTable
+	buffers    bufferPool
+	workers    workerPool
+	suspension suspension
+	ending     chan struct{} // closed when the kernel has ended the connection, or Suspend has begun
+	endOnce    sync.Once
+	goroutines sync.WaitGroup
+	used       atomic.Bool // a request has come since the last call of Used
+}
+
+// Settings are the result of the FUSE_INIT handshake, and hold for the life of a connection.
+type Settings struct {
+	Capabilities uint64 // the requested fuse.CAP_… flags that the kernel supports
+	Offered      uint64 // all that it supports
+	MaxWrite     uint64 // as in Options
+}
+
+// CanResend reports whether the kernel can repeat the requests that a process has read and not answered (Linux 6.9).
+func (s Settings) CanResend() bool { return s.Offered&fuse.CAP_HAS_RESEND != 0 }
+
+func newConn(fd int, fs fuse.RawFileSystem, o Options) *Conn {
+	c := &Conn{fs: fs, o: o, fd: fd, ending: make(chan struct{})}
+	c.workers.saturated = make(chan struct{}, 1)
+	c.buffers = newBufferPool(o.MaxWrite, o.MaxMemory)
+	return c
 }
 
 // Open takes ownership of a mounted /dev/fuse descriptor and performs the FUSE_INIT handshake. It closes fd on failure.
 func Open(fd int, fs fuse.RawFileSystem, o Options) (*Conn, error) {
-	c := &Conn{fs: fs, o: o, fd: fd, disconnected: make(chan struct{})}
-	c.workers.saturated = make(chan struct{}, 1)
-	c.buffers = newBufferPool(o.MaxWrite, o.MaxMemory)
+	c := newConn(fd, fs, o)
 	if err := c.handshake(); err != nil {
 		return nil, errors.Join(err, unix.Close(fd))
 	}
@@ -62,17 +82,22 @@ func Open(fd int, fs fuse.RawFileSystem, o Options) (*Conn, error) {
 // Capabilities returns the requested capabilities that the kernel supports.
 func (c *Conn) Capabilities() uint64 { return c.capabilities }
 
+// Settings returns what Resume needs.
+func (c *Conn) Settings() Settings { return Settings{c.capabilities, c.offered, uint64(c.o.MaxWrite)} }
+
 // Used reports whether a request has come since the last call.
 func (c *Conn) Used() bool { return c.used.Swap(false) }
 
-// Serve answers requests until the mount has ended, and returns when none is being served any more.
+// Serve answers requests until the mount has ended or Suspend is called, and returns when none is being served any more.
 func (c *Conn) Serve() {
 	c.workers.maxIdle.Store(1)
 	c.workers.minSize.Store(1)
 	c.startWorkers(1)
 	c.goroutines.Go(c.runMonitor)
 	c.goroutines.Wait()
-	c.fs.OnUnmount()
+	if !c.suspension.begun.Load() {
+		c.fs.OnUnmount()
+	}
 }
 
 // Close closes the descriptor. Serve must have returned, and no notification may follow.
@@ -81,7 +106,7 @@ func (c *Conn) Close() error { return unix.Close(c.fd) }
 // onDisconnect cancels all running requests after the kernel has ended the connection.
 func (c *Conn) onDisconnect() {
 	if !c.inflight.dead.Swap(true) {
-		close(c.disconnected)
+		c.endOnce.Do(func() { close(c.ending) })
 		c.inflight.cancelAll()
 	}
 }
@@ -135,7 +160,7 @@ func (c *Conn) serve(s *requestSlot, op *operation) int {
 		c.o.Log.Debug("request", "op", op.name, "id", h.Unique, "inode", h.NodeId, "pid", h.Pid, "data", len(r.data),
 			"status", st, "answer", len(r.payload), "took", time.Since(begin))
 	}
-	if needsNoReply(h.Opcode) || st == fuse.EINTR && c.inflight.dead.Load() {
+	if needsNoReply(h.Opcode) || st == fuse.EINTR && c.inflight.dead.Load() || c.suspension.leavesUnanswered(op, st) {
 		return 0
 	}
 	if st.Ok() {

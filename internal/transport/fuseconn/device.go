@@ -8,11 +8,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// runWorker serves requests until the mount ends or the worker is surplus.
+// runWorker serves requests until the mount ends, serving is suspended, or the worker is surplus.
 func (c *Conn) runWorker() {
 	s := c.newSlot()
 	defer c.inflight.remove(s)
-	for c.serveNext(s) && !c.workers.tryRetire() {
+	for !c.suspension.begun.Load() && c.serveNext(s) && !c.workers.tryRetire() {
 	}
 }
 
@@ -63,6 +63,8 @@ func (c *Conn) handleReadError(err error) bool {
 	case errors.Is(err, unix.ENODEV):
 		c.onDisconnect()
 		return false
+	case errors.Is(err, unix.EAGAIN) && c.suspension.begun.Load():
+		return false
 	case !errors.Is(err, unix.ENOENT): // ENOENT: the caller was killed before its request was read
 		c.o.Log.Error("reading from the kernel failed", "err", err)
 		time.Sleep(readRetryDelay)
@@ -74,13 +76,14 @@ func (c *Conn) handleReadError(err error) bool {
 // lock waiters occupy no worker.
 func (c *Conn) serveBlockingLock(s *requestSlot) {
 	n := c.serve(s, &operations[opSetlk])
-	if st := s.replyStatus(); st != fuse.EAGAIN && st != fuse.EACCES {
+	if st := s.replyStatus(); n == 0 || st != fuse.EAGAIN && st != fuse.EACCES {
 		c.sendReply(s, n, nil)
 		return
 	}
 	own := c.newSlot()
 	own.in = s.in
-	c.goroutines.Go(func() {
+	own.waitsForLock.Store(true)
+	c.spawn(func() {
 		defer c.inflight.remove(own)
 		c.sendReply(own, c.serve(own, &operations[opSetlkw]), nil)
 	})
@@ -99,6 +102,9 @@ func (c *Conn) sendReply(s *requestSlot, n int, b *requestBuffer) {
 	// The kernel forgets a request whose caller was killed.
 	if err := c.send(msg); err != nil && !errors.Is(err, unix.ENOENT) && !c.inflight.dead.Load() {
 		c.o.Log.Error("cannot send a FUSE reply to the kernel", "request", c.lookupOperation(s.header().Opcode).name, "err", err)
+	}
+	if c.o.OnReply != nil {
+		c.o.OnReply(IDOf(s.header()))
 	}
 }
 

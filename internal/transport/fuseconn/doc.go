@@ -16,6 +16,11 @@
 // sizes the pool, and sleeps while the mount is idle. Each request that blocks on a lock has its own goroutine. All end
 // with the mount, and Conn.Serve waits for them.
 //
+// # Restarts
+//
+// A connection lasts while any process has its descriptor. Conn.Suspend ends the serving of it, and Resume continues that,
+// usually in another process. In between, a Queue keeps the waiting programs killable.
+//
 // # Memory
 //
 // Each idle worker, and each request that transfers data, has a buffer for Options.MaxWrite bytes. At

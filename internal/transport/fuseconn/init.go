@@ -39,7 +39,7 @@ func (c *Conn) handshake() error {
 
 // replyToInit negotiates the protocol version, capabilities and limits.
 func (c *Conn) replyToInit(q *fuse.InitIn) error {
-	c.capabilities = q.Flags64() & c.o.Capabilities
+	c.capabilities, c.offered = q.Flags64()&c.o.Capabilities, q.Flags64()
 	var r request
 	a := out[fuse.InitOut](&r)
 	*a = fuse.InitOut{

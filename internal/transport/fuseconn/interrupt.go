@@ -9,6 +9,7 @@ import (
 // requestSlot holds the request that one goroutine is serving, and its cancellation state.
 type requestSlot struct {
 	request
+	waitsForLock atomic.Bool // it is the slot of a blocked SETLKW
 
 	mu          sync.Mutex
 	currentID   uint64        // 0 while idle; guarded by mu
@@ -102,10 +103,16 @@ func (i *interruptTable) interrupt(id uint64) {
 }
 
 // cancelAll interrupts everything that is being served.
-func (i *interruptTable) cancelAll() {
+func (i *interruptTable) cancelAll() { i.cancel(func(*requestSlot) bool { return true }) }
+
+// cancel interrupts the requests of the matching slots.
+func (i *interruptTable) cancel(matches func(*requestSlot) bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	for _, s := range i.slots {
+		if !matches(s) {
+			continue
+		}
 		s.mu.Lock()
 		id := s.currentID
 		s.mu.Unlock()

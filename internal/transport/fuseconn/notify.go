@@ -24,6 +24,7 @@ func (c *Conn) notify(code int32, body []byte, name string) fuse.Status {
 	binary.NativeEndian.PutUint32(msg[4:], uint32(-code))
 	msg = append(msg, body...)
 	msg = append(msg, name...)
+	defer c.WaitsForRequests()()
 	err := c.send(msg[:n])
 	var errno syscall.Errno
 	if err != nil && !errors.As(err, &errno) {
@@ -53,6 +54,15 @@ func (c *Conn) StoreNotify(node uint64, off int64, data []byte) fuse.Status {
 // EntryNotify invalidates a positive or negative directory entry.
 func (c *Conn) EntryNotify(parent uint64, name string) fuse.Status {
 	return c.notify(fuse.NOTIFY_INVAL_ENTRY, bytesOf(&fuse.NotifyInvalEntryOut{Parent: parent, NameLen: uint32(len(name))}), name)
+}
+
+// ExpireNotify has the kernel look a name up again before it is used. Unlike EntryNotify it leaves a valid entry as it is,
+// with the working directories and mounts below it. Kernels before Linux 6.2 get fuse.ENOSYS.
+func (c *Conn) ExpireNotify(parent uint64, name string) fuse.Status {
+	if c.offered&fuse.CAP_HAS_EXPIRE_ONLY == 0 {
+		return fuse.ENOSYS
+	}
+	return c.notify(fuse.NOTIFY_INVAL_ENTRY, bytesOf(&fuse.NotifyInvalEntryOut{Parent: parent, NameLen: uint32(len(name)), Flags: fuse.EXPIRE_ONLY}), name)
 }
 
 // DeleteNotify reports that a name was removed, even if its inode is in use.

@@ -30,7 +30,7 @@ func (c *Conn) startWorkers(n int) {
 	c.workers.size.Add(int32(n))
 	c.workers.idle.Add(int32(n))
 	for range n {
-		c.goroutines.Go(c.runWorker)
+		c.spawn(c.runWorker)
 	}
 }
 
@@ -84,7 +84,7 @@ const (
 func (c *Conn) runMonitor() {
 	for {
 		select {
-		case <-c.disconnected:
+		case <-c.ending:
 			return
 		case <-c.workers.saturated:
 		}
@@ -103,7 +103,7 @@ func (c *Conn) monitorWindow() bool {
 			interval = slowSampleInterval
 		}
 		select {
-		case <-c.disconnected:
+		case <-c.ending:
 			return false
 		case <-time.After(interval):
 		}
