@@ -159,6 +159,9 @@ func (n *Store) intentsOf(id fsapi.VolumeID) *local.Intents {
 	}
 }
 
+// StartNumber returns the meta.Start.Number of this start.
+func (n *Store) StartNumber() uint64 { return n.intents.start }
+
 // SalvageDir returns the directory in lost+found to which this start has put files from the intent log, if there were any.
 func (n *Store) SalvageDir() string {
 	if !n.intents.found {

@@ -29,6 +29,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/host"
 	"github.com/strakefs/strake/internal/core/telemetry"
+	"github.com/strakefs/strake/internal/door/fuse/mounttab"
 	"github.com/strakefs/strake/internal/door/session"
 	"github.com/strakefs/strake/internal/store/backup"
 	"github.com/strakefs/strake/internal/store/billing"
@@ -374,6 +375,7 @@ func (n *Store) OpenVolumes(ctx context.Context, mode datadir.Mode) error {
 	if !mode.IsTool() { // a tool has no health loop that would bring a drive back
 		o.Outages = n.Outages
 	}
+	o.HasMounts = len(mounttab.In(n.Dir.Path).List()) > 0
 	n.Volumes = volumes.New(o)
 	umask, err := config.UmaskBits(n.Config.Users.Umask)
 	if err != nil {

@@ -69,10 +69,9 @@ type FS interface {
 	// CachedResult looks a request up in the volume's duplicate request cache, and changes nothing. It returns the
 	// result once that is durable, or ErrNotExecuted.
 	//
-	// Mknod, Link, Unlink, Rmdir, Rename, Setattr, Setxattr and Removexattr store c.Call.Request with a successful
-	// change. If the request is already stored, they return the cached result and ignore their arguments. So each takes
-	// effect once, even across a crash or failover. Other calls ignore the request, and so do sessions other than those
-	// of nodes. A failed Setattr may have made some of its changes: it stores the request last, after it has flushed a
+	// Mknod, Link, Unlink, Rmdir, Rename, Setattr, Setxattr, Removexattr, and Create with OpenExcl store c.Call.Request with a
+	// successful change. If the request is already stored, they return the cached result and ignore their arguments. So each
+	// takes effect once, even across a crash or failover. Other calls ignore the request. A failed Setattr may have made some of its changes: it stores the request last, after it has flushed a
 	// file whose size or times it sets.
 	//
 	// The result of Mknod, Link and Setattr is the inode's current attributes; if it is gone, only Ino and Type (after
@@ -198,6 +197,9 @@ const (
 	// OpenUncached is for verifying a copy. A read first stores the file's dirty data, and then gets its bytes from the drives,
 	// past every cache (D35). It does not count for tiering. Servers before 0.27.0 ignore it.
 	OpenUncached OpenFlags = 1 << 15
+	// OpenReclaim is for FS.Open of a file that a mount had open before a restart. It may write to it even if it has been
+	// moved to the trash. A session may use it only while it succeeds another.
+	OpenReclaim OpenFlags = 1 << 16
 )
 
 // UncachedHeader, with any value, makes a download through REST use OpenUncached.

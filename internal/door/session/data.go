@@ -29,7 +29,7 @@ func openFile(ctx context.Context, s *session, req *message.Open, _ []byte) (mes
 	if req.Flags&(vfs.OpenWrite|vfs.OpenTrunc) != 0 && s.rec.ReadOnly {
 		return nil, errReadOnlyToken
 	}
-	flags := req.Flags
+	flags := s.openFlags(req)
 	done, err := s.alreadyApplied(ctx, req.Ino, req.IsRetransmit, &req.Data)
 	if err != nil {
 		return nil, err
@@ -50,7 +50,7 @@ func openFile(ctx context.Context, s *session, req *message.Open, _ []byte) (mes
 		_ = f.Close()
 		return nil, err
 	}
-	o, err := s.openReply(ctx, req.Handle, f, a, req.Flags, req.Cred)
+	o, err := s.openReply(ctx, req.Handle, f, a, req.Flags&^vfs.OpenReclaim, req.Cred)
 	if err == nil {
 		o.FirstRead, o.Stable = first, flags&vfs.OpenStable != 0
 	}

@@ -19,6 +19,8 @@
 //   - D12: a file's unsynced data belongs to one session, which can replay it: see fsapi.WriteSeq.
 //   - D13: the end of a session, or the revocation of its locks, is durable before others get the locks.
 //
+// The next process of a mount begins a successor, which takes over the locks and unlinked files: see successor.go.
+//
 // A session ends at the client's request, or after a day of silence. A client that is silent for LockLease loses the locks
 // that others want. It learns of that before its next call, and fails the operations that depended on them. Old clients
 // cannot do that, so they lose the whole session.

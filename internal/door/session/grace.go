@@ -14,11 +14,11 @@ import (
 // every stored session has reclaimed or is durably ended (D13). There is one for all volumes after a restart, and one
 // for each volume that moves in from another store. Its fields are guarded by Server.mu.
 type gracePeriod struct {
-	since       time.Time                  // its start, or the last reconnection; zero: not started
-	expired     bool                       // stop waiting for missing clients
-	reconnected []*session                 // may still be reclaiming
-	timedOut    map[fsapi.SessionID]record // their end is not stored yet; used only by runGrace
-	done        chan struct{}              // closed at the end
+	since       time.Time                          // its start, or the last reconnection; zero: not started
+	expired     bool                               // stop waiting for missing clients
+	reconnected []*session                         // may still be reclaiming
+	timedOut    map[fsapi.SessionID]missingSession // their end is not stored yet; used only by runGrace
+	done        chan struct{}                      // closed at the end
 }
 
 // reclaimLimit is how long a confined client (a user, or a token for one directory) may take to reclaim, since it
@@ -26,7 +26,7 @@ type gracePeriod struct {
 const reclaimLimit = 5 * time.Minute
 
 func newGrace() *gracePeriod {
-	return &gracePeriod{timedOut: map[fsapi.SessionID]record{}, done: make(chan struct{})}
+	return &gracePeriod{timedOut: map[fsapi.SessionID]missingSession{}, done: make(chan struct{})}
 }
 
 // ended is true for a nil g.
@@ -67,7 +67,7 @@ func (srv *Server) expectLocked(id fsapi.SessionID, r record) {
 		p.grace.CompareAndSwap(nil, newGrace())
 		g, r.VolumeID = p.grace.Load(), vol.ID
 	}
-	srv.missing[id] = missingSession{record: r, grace: g}
+	srv.missing[id] = missingSession{record: r, grace: g, dead: r.Tombstone}
 }
 
 // runGrace blocks until all clients of g have reclaimed or lost their sessions. It returns false if the server is
@@ -88,16 +88,18 @@ func (srv *Server) runGrace(g *gracePeriod) bool {
 func (srv *Server) pollGrace(g *gracePeriod) bool {
 	reconnected, complete := srv.timeOutMissing(g)
 	for id, r := range g.timedOut {
-		if err := srv.o.Records.EndSession(srv.ctx, id); err != nil {
+		if err := srv.endRecord(id, &r.record, true); err != nil {
 			srv.o.Log.Warn("cannot store the end of a client's session; no client is served until that succeeds", "err", err)
 			return false
 		}
 		delete(g.timedOut, id)
-		srv.o.Log.Info("a client did not reconnect in time, and lost its session and locks; changes that it had not saved are missing until it sends them again", "host", r.Host, "dir", r.Dir)
+		if !r.dead {
+			srv.o.Log.Info("a client did not reconnect in time, and lost its session and locks; changes that it had not saved are missing until it sends them again", "host", r.Host, "dir", r.Dir)
+		}
 	}
 	for _, s := range reconnected {
 		// A client that stalls half way must not reclaim locks and writes after others have used the files.
-		if silent := s.silentFor(); !s.hasReclaimed() && (silent >= srv.o.ReclaimTimeout || s.rec.Confined && srv.o.Clock.Now().Sub(s.began) >= reclaimLimit) {
+		if silent := s.silentFor(); !s.hasReclaimed() && (silent >= srv.o.ReclaimTimeout || s.rec.Confined && srv.o.Clock.Now().Sub(s.began) >= reclaimLimit || s.isSuccessionOverdue()) {
 			srv.endSession(s, silent)
 		}
 		complete = complete && (s.hasReclaimed() || chans.IsClosed(s.endDurable))
@@ -115,7 +117,7 @@ func (srv *Server) timeOutMissing(g *gracePeriod) (reconnected []*session, compl
 		switch {
 		case a.grace != g:
 		case due || srv.canSkipLocked(&a):
-			g.timedOut[id] = a.record
+			g.timedOut[id] = a
 			delete(srv.missing, id)
 		default:
 			complete = false

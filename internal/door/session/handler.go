@@ -105,6 +105,11 @@ const recallPause = 10 * time.Millisecond
 // Call implements rpc.Handler. A call that waits for the recall of a delegation fails with vfs.ErrRecalling about once a second and
 // is retried here. That releases its locks, so it cannot block the delegation's holder, a halt or the end of a session.
 func (h *handler) Call(ctx context.Context, c *rpc.Call) (rpc.Reply, error) {
+	if c.Op == message.OpSetLock {
+		if err := h.s.recordRelayedLock(c.Head); err != nil {
+			return rpc.Reply{}, err
+		}
+	}
 	for {
 		a, err := h.tryCall(ctx, c)
 		if !errors.Is(err, vfs.ErrRecalling) {
@@ -201,7 +206,7 @@ const RelayHostPrefix = "doors of "
 // awaitGrace blocks during a grace period, unless the call reclaims state.
 func (s *session) awaitGrace(ctx context.Context, spec *callSpec, c *rpc.Call) error {
 	restart, arrival := s.srv.restartGrace, s.volState.grace.Load()
-	if restart.ended() && arrival.ended() || spec.isReclaim != nil && spec.isReclaim(c.Head) {
+	if restart.ended() && arrival.ended() || spec.isReclaim != nil && spec.isReclaim(c.Head) || !spec.mutates && s.isSucceeding() {
 		return nil
 	}
 	return cmp.Or(s.srv.awaitGraceEnd(ctx, restart), s.srv.awaitGraceEnd(ctx, s.srv.startMoveGrace(s.volState)))

@@ -39,6 +39,7 @@ func (srv *Server) Serve(conn net.Conn, client Client) error {
 			s.established.Store(true)
 		}
 		welcome := s.buildWelcome(&hello)
+		welcome.Succeeds = s.isSucceeding()
 		h.s, h.conn, h.bulk = s, c, hello.Bulk
 		s.canResend.Store(hello.CanResend)
 		s.writeBacks.supported.Store(hello.CanWriteBack)
@@ -60,6 +61,8 @@ func (srv *Server) Serve(conn net.Conn, client Client) error {
 	}
 	if !s.attach(&h) {
 		c.Close()
+	} else if s.storedAbsence.Load().Silent {
+		s.updateAbsence()
 	}
 	return c.Serve(&h)
 }
@@ -132,10 +135,18 @@ func (srv *Server) resolveSession(hello *message.Hello, client Client) (*session
 	}
 	id, r := newID(), record{Volume: vol.Name, VolumeID: vol.ID, Host: hello.Host, Dir: hello.Dir, Since: srv.o.Clock.Now(), ReadOnly: client.ReadOnly}
 	r.CredentialID, r.Confined = caller.credentialID, caller.confined
+	if r.CredentialID == localCredentialID && srv.o.Unreachable != nil {
+		r.Node, r.Idle = hello.Node, hello.Node != "" && hello.Predecessor == 0
+	}
 	if err := srv.saveRecord(srv.ctx, id, &r); err != nil {
 		return nil, err
 	}
-	return srv.addSession(newSession(srv, id, vol, r, granted, hello, true))
+	s, err = srv.addSession(newSession(srv, id, vol, r, granted, hello, true))
+	if err == nil && hello.Predecessor != 0 && hello.Predecessor != id {
+		srv.succeed(s, hello.Predecessor)
+	}
+	srv.dropRestarted(&r)
+	return s, err
 }
 
 // resume checks the credential of a new connection, and gives the session its rights.

@@ -4,12 +4,10 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
@@ -210,18 +208,4 @@ func (s *session) recordLock(slot uint32, ino fsapi.Ino, before uint64) bool {
 		sl.locked = ino
 	}
 	return true
-}
-
-// lockKeeper is a Backend that gives some of the locks that a session loses a grace period.
-type lockKeeper interface {
-	KeepLocks(lost func(fsapi.Ino, vfs.LockOwner) bool)
-}
-
-// keepLocks is called before the session loses its locks of some files, or with nil of all.
-func (s *session) keepLocks(inos []fsapi.Ino) {
-	if k, ok := s.vol.Local.(lockKeeper); ok {
-		k.KeepLocks(func(ino fsapi.Ino, o vfs.LockOwner) bool {
-			return strings.HasPrefix(o.Door, s.doorPrefix) && (inos == nil || slices.Contains(inos, ino))
-		})
-	}
 }

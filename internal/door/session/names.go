@@ -170,7 +170,7 @@ func mknod(ctx context.Context, s *session, req *message.Make, _ []byte) (messag
 }
 
 func create(ctx context.Context, s *session, req *message.Make, _ []byte) (message.Message, error) {
-	c := s.mutationCred(req.Cred, &req.Head, "")
+	c := s.mutationCred(req.Cred, &req.Head, req.Request)
 	created, done, err := s.alreadyExecuted(ctx, &req.Head)
 	if err != nil {
 		return nil, err

@@ -35,11 +35,14 @@ func (r *record) silenceTimeout() time.Duration {
 	return sessionTimeout
 }
 
-// canSkipLocked reports whether a grace period can stop waiting for a session: its node has restarted, or is
-// unreachable and its cache leases have expired. REQUIRES srv.mu.
+// canSkipLocked reports whether a grace period can stop waiting for a session: its client has restarted or has long been
+// silent, or the node that it ends with is unreachable and its cache leases have expired. REQUIRES srv.mu.
 func (srv *Server) canSkipLocked(a *missingSession) bool {
 	name := a.nodeName()
-	return a.dead || name != "" && srv.o.Unreachable != nil && srv.o.Clock.Now().Sub(a.grace.since) >= CacheLeaseDuration+driftMargin && srv.o.Unreachable(name)
+	if a.Idle {
+		name = a.Node
+	}
+	return a.dead || a.Silent || name != "" && srv.o.Unreachable != nil && srv.o.Clock.Now().Sub(a.grace.since) >= CacheLeaseDuration+driftMargin && srv.o.Unreachable(name)
 }
 
 // NodeStarted ends the sessions that earlier processes of a node have left. host and dir are those of the

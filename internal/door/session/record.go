@@ -29,6 +29,12 @@ type record struct {
 	AwaitingClient bool `json:"arrived,omitempty"`
 	// SealedSigners are the encrypted token keys of the stores that it came from, whose reopen tokens the client still has.
 	SealedSigners []byte `json:"signers,omitempty"`
+	// Node is message.Hello.Node.
+	Node string `json:"node,omitempty"`
+	absence
+	// Relayed lists the files that may have relayed locks. A Tombstone has only those, and no client.
+	Relayed   []fsapi.Ino `json:"relayed,omitempty"`
+	Tombstone bool        `json:"tombstone,omitempty"`
 }
 
 func (srv *Server) saveRecord(ctx context.Context, id fsapi.SessionID, r *record) error {
@@ -42,6 +48,7 @@ func (srv *Server) saveRecord(ctx context.Context, id fsapi.SessionID, r *record
 func (s *session) currentRecord() record {
 	r := s.rec
 	r.CredentialID = s.rights.Load().credentialID
+	r.absence, r.Relayed = s.currentAbsence(), *s.relayed.Load()
 	s.locks.mu.Lock()
 	defer s.locks.mu.Unlock()
 	r.Losses, r.AwaitingClient = slices.Clone(s.locks.losses), false
@@ -56,5 +63,10 @@ func (s *session) save() error {
 	if chans.IsClosed(s.endDurable) {
 		return nil
 	}
-	return s.srv.saveRecord(s.srv.ctx, s.id, new(s.currentRecord()))
+	r := s.currentRecord()
+	err := s.srv.saveRecord(s.srv.ctx, s.id, &r)
+	if err == nil {
+		s.storedAbsence.Store(&r.absence)
+	}
+	return err
 }

@@ -62,6 +62,7 @@ type Backend interface {
 	IsDurable(ino fsapi.Ino) bool
 	Reopen(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error)
 	RevokeLocks(ino fsapi.Ino, doors string)
+	YieldLocks(isDoor func(string) bool, grace time.Duration) (release func())
 	HasLockWaiters(ino fsapi.Ino) bool
 	TouchAtime(ino fsapi.Ino)
 	SyncSessionWrites(ctx context.Context) error
@@ -207,11 +208,15 @@ func (srv *Server) expireSessions() {
 				s.resetSilence()
 			case silent >= s.rec.silenceTimeout(), silent >= LockLease && s.notices.anyPending(), silent >= LockLease && !s.canLoseLocks() && len(s.contendedFiles()) > 0:
 				srv.endSession(s, silent)
+			case s.isSuccessionOverdue():
+				srv.endSession(s, 0)
 			case silent > 0 && !s.established.Load() && srv.o.Clock.Now().Sub(s.began) >= handshakeGrace:
 				srv.endSession(s, 0) // its client will not resume it, and the next grace period would wait in vain
 			case silent >= LockLease && s.superseded.Load() && s.rights.Load().isDevice():
 				srv.endSession(s, 0)
 			default:
+				s.updateAbsence()
+				s.pruneRelayed()
 				s.revokeContendedLocks(silent)
 				s.revokeUnreachableLocks() // a file may have been moved out of the client's reach
 			}
@@ -250,7 +255,7 @@ func (srv *Server) endSession(s *session, silent time.Duration) {
 		return
 	}
 	s.stopCalls()
-	if err := srv.o.Records.EndSession(srv.ctx, s.id); err != nil {
+	if err := srv.endRecord(s.id, new(s.currentRecord()), false); err != nil {
 		srv.o.Log.Warn("cannot store the end of a client's session: its locks stay until that succeeds", "host", s.rec.Host, "err", err)
 		return
 	}
@@ -333,6 +338,15 @@ func (srv *Server) LockHolder(o vfs.LockOwner) string {
 		return s.rec.Host + ":" + s.rec.Dir
 	}
 	return ""
+}
+
+// IsAway reports whether the session that owns a lock has no connection.
+func (srv *Server) IsAway(o vfs.LockOwner) bool {
+	id, _ := sessionOf(o.Door)
+	srv.mu.Lock()
+	s := srv.sessions[id]
+	srv.mu.Unlock()
+	return s != nil && s.silentFor() > 0
 }
 
 // Disconnect ends the sessions of a host, or the one of an id, whatever it has open. It returns how many there

@@ -45,6 +45,11 @@ type session struct {
 	superseded    atomic.Bool // see supersedeLocked
 	established   atomic.Bool // the client has named the session in a Hello, so it knows of it
 
+	succession    atomic.Pointer[succession]  // nil unless the session reclaims the state of a predecessor
+	relayed       atomic.Pointer[[]fsapi.Ino] // record.Relayed; replaced under relaying
+	relaying      sync.Mutex                  // taken before ending
+	storedAbsence atomic.Pointer[absence]     // as in the stored record
+
 	ending        sync.Mutex    // held while the session is ended or saved
 	endDurable    chan struct{} // closed when the session's end is durable
 	locksReleased chan struct{} // closed after that, when its locks are free
@@ -55,9 +60,11 @@ type session struct {
 
 	mu         sync.Mutex
 	ended      bool
-	reclaimed  bool           // the client has nothing left to reclaim
-	conns      [2]*rpc.Server // control and bulk; nil: lost
-	lastSeen   time.Time      // valid while both connections are lost
+	reclaimed  bool            // the client has nothing left to reclaim
+	conns      [2]*rpc.Server  // control and bulk; nil: lost
+	lastSeen   time.Time       // valid while both connections are lost
+	lastUsed   time.Time       // when a file was last open, if the record has a Node; zero: never
+	requests   map[string]bool // the slots of the duplicate request cache that a mount has used
 	slots      map[uint32]*slot
 	files      map[uint64]*file
 	dirs       map[uint64]dir
@@ -77,6 +84,9 @@ func newSession(srv *Server, id fsapi.SessionID, vol Volume, r record, rights *r
 		began: srv.o.Clock.Now(), endDurable: make(chan struct{}), locksReleased: make(chan struct{}),
 		slots: map[uint32]*slot{}, files: map[uint64]*file{}, dirs: map[uint64]dir{}, lockOwners: map[inodeLockOwner]bool{},
 	}
+	s.requests = map[string]bool{}
+	s.storedAbsence.Store(&r.absence)
+	s.relayed.Store(&r.Relayed)
 	s.dirLease.init(s)
 	s.writeBacks.notices.maxSilence = LockLease
 	s.ctx, s.cancel = context.WithCancel(vfs.WithLeaseHolder(srv.ctx, &s.dirLease.holder))
@@ -119,6 +129,7 @@ func (s *session) hasReclaimed() bool {
 }
 
 func (s *session) setReclaimed() {
+	s.endSuccession()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.reclaimed = true
@@ -225,6 +236,7 @@ func (s *session) releaseState() {
 	defer close(s.locksReleased)
 	s.nfsClients.abandonAll() // first: their grace period must begin before their locks are released
 	s.keepLocks(nil)
+	s.endSuccession()
 	s.stopNotices()
 	s.dirLease.end()
 	ctx := context.Background()
@@ -361,6 +373,7 @@ func (s *session) addFile(handle uint64, f vfs.File, flags vfs.OpenFlags, c *fsa
 	own := *c
 	own.Call = fsapi.Call{Session: s.id}
 	s.mu.Lock()
+	s.noteOpenLocked()
 	old := s.files[handle]
 	s.files[handle] = &file{access.Adopt(s.rights.Load().view, f), flags, &own, &positionalHandle{}, new(atomic.Bool)} // the rights may be newer than f
 	s.mu.Unlock()

@@ -3,7 +3,6 @@ package volumes
 import (
 	"cmp"
 	"context"
-	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -25,11 +24,22 @@ type tracedBackend struct {
 // KeepLocks is called by package session before a session loses locks.
 func (k *tracedBackend) KeepLocks(lost func(fsapi.Ino, vfs.LockOwner) bool) { k.volume.KeepLocks(lost) }
 
+// KeepFiles is called by package session for the locks of a session that an earlier server has had.
+func (k *tracedBackend) KeepFiles(inos []fsapi.Ino) {
+	k.volume.Local.Locks().KeepFiles(inos, k.volume.lockGrace)
+}
+
+// KeepsLocks tells package session whether a grace period is under way.
+func (k *tracedBackend) KeepsLocks() bool { return k.volume.Local.Locks().HasReservations() }
+
+// LockGrace tells package session how long one lasts.
+func (k *tracedBackend) LockGrace() time.Duration { return k.volume.lockGrace }
+
 // KeepLocks starts a grace period for the NLM and WebDAV locks that the leader of group 0 holds in a volume of a further
 // group, so that they can be reclaimed through the next leader. lost selects among them.
 func (v *Volume) KeepLocks(lost func(fsapi.Ino, vfs.LockOwner) bool) {
 	v.Local.Locks().Keep(func(ino fsapi.Ino, o vfs.LockOwner) bool {
-		return (strings.HasSuffix(o.Door, ":nfs:nlm") || strings.HasSuffix(o.Door, ":webdav")) && lost(ino, o)
+		return session.IsRelayedLock(o) && lost(ino, o)
 	}, v.lockGrace)
 }
 

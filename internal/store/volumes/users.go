@@ -37,6 +37,9 @@ func (v *Volume) RefuseUsers(ctx context.Context, srv *session.Server, to uint32
 	}
 	for ino, locks := range v.Local.Locks().Held() {
 		for i := range locks {
+			if !v.Local.Migrating() && srv.IsAway(locks[i].Owner) { // it would miss the grace period
+				return fsapi.Errorf(fsapi.WouldBlock, "the mount %s has locks and does not answer: 'strake lock release' frees them if it is gone", srv.LockHolder(locks[i].Owner))
+			}
 			if by := srv.LockHolder(locks[i].Owner); by == "" || !SessionMoves(by, to) {
 				path, _ := vfs.PathOf(ctx, v.Local, ino) // it may have none
 				return fsapi.Errorf(fsapi.Busy, "a client of NFS, 9P, WebDAV or NBD has locked %s, and would lose the lock: 'strake lock list' shows all", path)

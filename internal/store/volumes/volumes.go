@@ -73,6 +73,7 @@ type Options struct {
 
 	Shared    bool         // the metadata is in a bucket or in TiKV
 	Follower  bool         // another server writes the metadata
+	HasMounts bool         // the last server may have left mounts with open files
 	RenewKeys func() error // reads the keyring again; called on a follower only
 
 	// Sessions returns the server of remote mounts, or nil while there is none.
@@ -110,7 +111,7 @@ type Table struct {
 	mu   sync.RWMutex
 	open map[string]*Volume         // guarded by mu
 	ids  map[fsapi.VolumeID]*Volume // the same by number; guarded by mu
-	// expectClients says that remote mounts may have had files open when the last server stopped.
+	// expectClients says that mounts may have had files open when the last server stopped.
 	expectClients bool
 	pruning       sync.Mutex // held while keys of deleted volumes are dropped
 	// reclaiming is a semaphore, held while the records of deleted volumes are removed.
@@ -219,7 +220,7 @@ func (vs *Table) Open(ctx context.Context, mode datadir.Mode) error {
 	if err := vs.deleteStaleNFSClients(ctx, recs); err != nil {
 		vs.o.Log.Warn("cannot delete the records of NFSv4 clients in deleted volumes; the next start tries again", "err", err)
 	}
-	vs.expectClients = len(sessions) > 0 && !vs.o.Follower
+	vs.expectClients = (len(sessions) > 0 || vs.o.HasMounts) && !vs.o.Follower
 	hash, err := vs.o.chooseHash("")
 	if err != nil { // the format is raised only after the volumes are open
 		hash = chunkid.SHA256

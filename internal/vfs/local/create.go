@@ -83,6 +83,9 @@ func mayMakeDevice(nn *vfs.NewNode, c *fsapi.Cred) error {
 // Create implements vfs.FS.
 func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, nn vfs.NewNode, flags vfs.OpenFlags) (fsapi.Attr, vfs.File, error) {
 	nn.Type = fsapi.TypeRegular
+	if hasRequestID(c) && flags&vfs.OpenExcl != 0 {
+		return fs.createOnce(ctx, c, dir, name, nn, flags)
+	}
 	d, err := fs.dirForChange(ctx, c, dir, name)
 	if err != nil {
 		return fsapi.Attr{}, nil, err
@@ -101,6 +104,18 @@ func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 			return a, file, err
 		} // else it was removed meanwhile: try again
 	}
+}
+
+// createOnce is Create through the duplicate request cache.
+func (fs *FS) createOnce(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, nn vfs.NewNode, flags vfs.OpenFlags) (a fsapi.Attr, f vfs.File, err error) {
+	a, err = fs.requests.runOnce(ctx, c, 0, nn.Type, func(c *fsapi.Cred) (a fsapi.Attr, err error) {
+		a, f, err = fs.Create(ctx, c, dir, name, nn, flags)
+		return a, err
+	})
+	if err == nil && f == nil {
+		f, err = fs.Open(ctx, c, a.Ino, flags&^(vfs.OpenExcl|vfs.OpenTrunc))
+	}
+	return a, f, err
 }
 
 // openChild opens an existing entry of d.

@@ -152,7 +152,7 @@ func (fs *FS) checkOpen(ctx context.Context, c *fsapi.Cred, n *node, flags vfs.O
 		return fsapi.Errorf(fsapi.NoDevice, "inode %d is not a regular file", n.ino)
 	case writes && fs.reclaimer.lingering.isLastReference(n), flags&vfs.OpenReplaced != 0 && unlinked && !fs.reclaimer.lingering.has(n.ino):
 		return errGone(n.ino)
-	case trashed && writes:
+	case trashed && writes && flags&vfs.OpenReclaim == 0:
 		return fsapi.Errorf(fsapi.ReadOnly, "inode %d is in the trash: restore it first", n.ino)
 	}
 	var want uint32

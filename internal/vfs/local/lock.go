@@ -1,11 +1,9 @@
 package local
 
 import (
-	"cmp"
 	"context"
 	"math"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -138,8 +136,7 @@ func (il *inodeLocks) appendBlockers(l *vfs.Lock, to []vfs.LockOwner) []vfs.Lock
 	return to
 }
 
-// apply acquires or releases l, which must not conflict. It replaces, splits and merges the owner's ranges as fcntl(2)
-// specifies.
+// apply acquires or releases l, which must not conflict.
 func (il *inodeLocks) apply(l vfs.Lock, handle *file) {
 	if l.Flock {
 		il.flock = slices.DeleteFunc(il.flock, func(h flock) bool { return h.Owner == l.Owner })
@@ -148,45 +145,7 @@ func (il *inodeLocks) apply(l vfs.Lock, handle *file) {
 		}
 		return
 	}
-	kept := make([]vfs.Lock, 0, len(il.posix)+2)
-	for _, h := range il.posix {
-		switch {
-		case h.Owner != l.Owner:
-			kept = append(kept, h)
-		case h.Type == l.Type && l.Type != vfs.LockNone && touches(&h, &l):
-			l.Start, l.End = min(l.Start, h.Start), max(l.End, h.End)
-		case !overlaps(&h, &l):
-			kept = append(kept, h)
-		default:
-			kept = append(kept, subtractLock(h, &l)...)
-		}
-	}
-	if l.Type != vfs.LockNone {
-		kept = append(kept, l)
-	}
-	slices.SortFunc(kept, func(a, b vfs.Lock) int { return cmp.Compare(a.Start, b.Start) })
-	il.posix = kept
-}
-
-// touches reports whether two ranges overlap or adjoin.
-func touches(a, b *vfs.Lock) bool {
-	return (a.End == lockEnd || b.Start <= a.End+1) && (b.End == lockEnd || a.Start <= b.End+1)
-}
-
-// subtractLock returns the parts of h outside l's range.
-func subtractLock(h vfs.Lock, l *vfs.Lock) []vfs.Lock {
-	var out []vfs.Lock
-	if h.Start < l.Start {
-		left := h
-		left.End = l.Start - 1
-		out = append(out, left)
-	}
-	if h.End > l.End {
-		right := h
-		right.Start = l.End + 1
-		out = append(out, right)
-	}
-	return out
+	il.posix = vfs.ApplyLock(il.posix, l)
 }
 
 // wouldDeadlock reports whether waiting for the owners in todo would close a cycle in the wait-for graph. REQUIRES t.mu.
@@ -217,6 +176,7 @@ func (t *LockTable) wouldDeadlock(l *vfs.Lock, todo []vfs.LockOwner) bool {
 // vfs.ErrGrace.
 func (t *LockTable) set(ctx context.Context, handle *file, l vfs.Lock, wait bool) error {
 	n := handle.n
+	needsOneCache := isSQLiteUse(n, &l)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	il := t.getOrCreate(n.ino)
@@ -232,6 +192,9 @@ func (t *LockTable) set(ctx context.Context, handle *file, l vfs.Lock, wait bool
 			return vfs.ErrNoGrace
 		}
 		h, reserved := il.findConflict(&l), t.blockedByGrace(il, &l)
+		if h == nil && needsOneCache {
+			h = il.findOtherCache(&l, handle.cred.Client)
+		}
 		if l.Type == vfs.LockNone || h == nil && !reserved {
 			if l.Reclaim { // under a new owner
 				t.dropKeptLocked(n.ino, func(k *vfs.Lock) bool {
@@ -340,11 +303,11 @@ func (t *LockTable) updateAndWake(ino fsapi.Ino, fn func(il *inodeLocks)) {
 	t.removeIfUnused(il)
 }
 
-// revokeByDoor releases every lock of an inode whose owner's door begins with a prefix.
-func (t *LockTable) revokeByDoor(ino fsapi.Ino, doorPrefix string) {
+// revoke releases every lock of an inode whose owner's door matches.
+func (t *LockTable) revoke(ino fsapi.Ino, isDoor func(string) bool) {
 	t.updateAndWake(ino, func(il *inodeLocks) {
-		il.posix = slices.DeleteFunc(il.posix, func(h vfs.Lock) bool { return strings.HasPrefix(h.Owner.Door, doorPrefix) })
-		il.flock = slices.DeleteFunc(il.flock, func(h flock) bool { return strings.HasPrefix(h.Owner.Door, doorPrefix) })
+		il.posix = slices.DeleteFunc(il.posix, func(h vfs.Lock) bool { return isDoor(h.Owner.Door) })
+		il.flock = slices.DeleteFunc(il.flock, func(h flock) bool { return isDoor(h.Owner.Door) })
 	})
 }
 

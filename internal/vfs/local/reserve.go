@@ -86,25 +86,61 @@ func (t *LockTable) HasReservations() bool {
 }
 
 // Keep makes the matching locks that are held now exclude new locks even after their release, until each has been
-// reclaimed or the grace period has passed. It is for a door that restarts while the volume goes on.
-func (t *LockTable) Keep(match func(fsapi.Ino, vfs.LockOwner) bool, grace time.Duration) {
+// reclaimed, the grace period has passed, or release is called. It is for a door that restarts while the volume goes on.
+func (t *LockTable) Keep(match func(fsapi.Ino, vfs.LockOwner) bool, grace time.Duration) (release func()) {
+	kept := map[*vfs.Lock]fsapi.Ino{}
 	for ino, locks := range t.Held() {
 		for _, l := range locks {
-			if !match(ino, l.Owner) {
-				continue
+			if match(ino, l.Owner) {
+				kept[&l] = ino
 			}
-			t.mu.Lock()
-			if !slices.ContainsFunc(t.kept[ino], func(k *vfs.Lock) bool { return *k == l }) {
-				t.kept[ino] = append(t.kept[ino], &l)
-				time.AfterFunc(grace, func() {
-					t.mu.Lock()
-					defer t.mu.Unlock()
-					t.dropKeptLocked(ino, func(k *vfs.Lock) bool { return k == &l })
-				})
-			}
-			t.mu.Unlock()
 		}
 	}
+	return t.keep(kept, grace)
+}
+
+// KeepFiles is Keep for locks that are not known: it allows only reclaims on some files, or with inode 0 on all.
+func (t *LockTable) KeepFiles(inos []fsapi.Ino, grace time.Duration) {
+	kept := map[*vfs.Lock]fsapi.Ino{}
+	for _, ino := range inos {
+		if ino == 0 {
+			time.AfterFunc(grace, t.Reserve(nil))
+		} else { // as a WebDAV lock, whose reclaim ends it
+			kept[&vfs.Lock{Flock: true, Start: vfs.BothKinds, Type: vfs.LockWrite}] = ino
+		}
+	}
+	t.keep(kept, grace)
+}
+
+func (t *LockTable) keep(kept map[*vfs.Lock]fsapi.Ino, grace time.Duration) (release func()) {
+	release = func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		for l, ino := range kept {
+			t.dropKeptLocked(ino, func(k *vfs.Lock) bool { return k == l })
+		}
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for l, ino := range kept {
+		if !slices.ContainsFunc(t.kept[ino], func(k *vfs.Lock) bool { return *k == *l }) {
+			t.kept[ino] = append(t.kept[ino], l)
+		}
+	}
+	if len(kept) > 0 {
+		time.AfterFunc(grace, release)
+	}
+	return release
+}
+
+// YieldLocks releases all locks of the matching doors, and keeps them as LockTable.Keep does. It is for a mount whose
+// next process reclaims them under another door's name. The doors must take no further locks.
+func (fs *FS) YieldLocks(isDoor func(string) bool, grace time.Duration) (release func()) {
+	release = fs.locks.Keep(func(_ fsapi.Ino, o vfs.LockOwner) bool { return isDoor(o.Door) }, grace)
+	for ino := range fs.locks.Held() {
+		fs.locks.revoke(ino, isDoor)
+	}
+	return release
 }
 
 // dropKeptLocked forgets the first matching lock that Keep has kept. REQUIRES t.mu.

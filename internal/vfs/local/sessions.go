@@ -3,6 +3,7 @@ package local
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -209,6 +210,21 @@ func (fs *FS) Commit(ctx context.Context, ino fsapi.Ino) error {
 	return syncMetadata(ctx, &fs.volume)
 }
 
+// Committed returns nil while ino has changes that are only buffered. Otherwise its result reports whether the changes up
+// to the call are durable by now. Neither blocks.
+func (fs *FS) Committed(ino fsapi.Ino) (isDurable func() bool) {
+	if n := fs.names.nodes.pinCached(ino); n != nil {
+		defer n.unpin()
+		n.mu.RLock()
+		defer n.mu.RUnlock()
+		if !n.gone && n.isModifiedLocked() {
+			return nil
+		}
+	}
+	seq := fs.o.Meta.LastSeq()
+	return func() bool { return fs.o.Meta.IsDurable(seq) }
+}
+
 // AwaitDurable blocks until earlier changes to the names and attributes of inos are durable. Call it before replying
 // with them, so that a failover cannot take the reply back (D9). A store in a full bucket replies anyway, or nothing could be deleted.
 func (fs *FS) AwaitDurable(ctx context.Context, inos ...fsapi.Ino) error {
@@ -273,7 +289,9 @@ func (fs *FS) Reopen(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vf
 }
 
 // RevokeLocks releases every lock on ino whose LockOwner.Door begins with doorPrefix.
-func (fs *FS) RevokeLocks(ino fsapi.Ino, doorPrefix string) { fs.locks.revokeByDoor(ino, doorPrefix) }
+func (fs *FS) RevokeLocks(ino fsapi.Ino, doorPrefix string) {
+	fs.locks.revoke(ino, func(door string) bool { return strings.HasPrefix(door, doorPrefix) })
+}
 
 // HasLockWaiters reports whether a request is waiting for a lock on ino.
 func (fs *FS) HasLockWaiters(ino fsapi.Ino) bool { return fs.locks.hasWaiters(ino) }

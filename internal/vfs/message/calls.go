@@ -132,6 +132,10 @@ type Hello struct {
 	SelectiveNotices bool
 	// CanWriteBack means that the client is a mount, and handles NoticeWriteBack.
 	CanWriteBack bool
+	// Predecessor is the session of an earlier process of the same mount, which a new session ends and takes over from.
+	Predecessor fsapi.SessionID
+	// Node names the node in whose server process the mount runs; "": it has a process of its own.
+	Node string
 }
 
 // LockLoss reports that a session's locks of a file were revoked.
@@ -161,6 +165,8 @@ func (m *Hello) Fields(c *Coder) {
 	flag(c, &m.HasRoamingClients)
 	flag(c, &m.SelectiveNotices)
 	flag(c, &m.CanWriteBack)
+	num(c, &m.Predecessor)
+	text(c, &m.Node)
 }
 
 // State says how much of a client's session the server still has.
@@ -195,6 +201,8 @@ type Welcome struct {
 	Confined bool
 	// User, if set, replaces the credentials of all calls.
 	User *fsapi.Cred
+	// Succeeds means that the server keeps the locks and unlinked files of Hello.Predecessor until OpReclaimed.
+	Succeeds bool
 }
 
 // Fields implements Message.
@@ -214,6 +222,7 @@ func (m *Welcome) Fields(c *Coder) {
 	timestamp(c, &m.VolumeCreated)
 	flag(c, &m.Confined)
 	optional(c, &m.User, cred)
+	flag(c, &m.Succeeds)
 }
 
 // Empty is a message without fields.

@@ -247,6 +247,9 @@ func (fs *FS) Volume() string { return fs.session.Volume() }
 // Session returns the underlying session. Programs must not change files through it.
 func (fs *FS) Session() *remote.FS { return fs.session }
 
+// Spools reports whether the spool has changes that it has taken over from the session.
+func (fs *FS) Spools() bool { return fs.spool.Pending() }
+
 // Contended calls remote.FS.Contended.
 func (fs *FS) Contended(ino fsapi.Ino) bool { return fs.session.Contended(ino) }
 

@@ -186,6 +186,9 @@ func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 		return a, f, nil
 	}
 	q := &message.Make{Cred: *c, Dir: dir, Name: name, Node: n, Flags: flags &^ vfs.OpenTrunc, Handle: fs.newHandle()}
+	if flags&vfs.OpenExcl != 0 {
+		q.Request = message.EncodeRequestID(c.Call.Request)
+	}
 	var a message.Opened
 	var f *file
 	_, err := fs.execute(ctx, &onceCall{op: message.OpCreate, req: q, reply: &a, onResolved: closeIfAbandoned(fs, q.Handle), onReply: func() {

@@ -269,7 +269,9 @@ func (fs *FS) connect(ctx context.Context) (*link, error) {
 	l := &link{}
 	l.idle.L = &l.mu
 	w, first, err := fs.handshake(ctx, l)
-	if err == nil && (w.State != message.StateLive || fs.reclaimPending) {
+	if err == nil && first && w.Succeeds {
+		fs.succeeding.Store(true)
+	} else if err == nil && (w.State != message.StateLive || fs.reclaimPending) {
 		err = fs.reclaim(l, w.State == message.StateNew && !first)
 		fs.reclaimPending = err != nil && w.State != message.StateRestored // the server repeats StateRestored until a reclaim completes
 	}
@@ -292,10 +294,12 @@ func (fs *FS) handshake(ctx context.Context, l *link) (w message.Welcome, first 
 	hello := message.Hello{
 		Session: fs.session, Volume: fs.o.Volume, VolumeID: fs.volumeID, VolumeCreated: fs.volumeCreated, Host: fs.o.Host, Dir: fs.o.Dir, Version: fs.o.Version, QuietDoor: fs.o.QuietDoor, AckedLoss: fs.ackedLoss,
 		RevocableLocks: true, WantsCacheLeases: true, CanResend: true, CanFollowMove: true, RightsPreserved: true, HasRoamingClients: fs.hasRoamingClients.Load(), SelectiveNotices: fs.o.SelectiveNotices,
-		CanWriteBack: fs.o.WriteBack != nil,
+		CanWriteBack: fs.o.WriteBack != nil, Node: fs.o.Node,
 	}
 	fs.mu.Unlock()
-	first = hello.Session == 0
+	if first = hello.Session == 0; first {
+		hello.Predecessor = fs.o.Predecessor
+	}
 	if l.control, err = fs.dial(ctx, &hello, &w); err != nil {
 		return w, first, err
 	}
@@ -310,6 +314,9 @@ func (fs *FS) handshake(ctx context.Context, l *link) (w message.Welcome, first 
 	fs.cache.reset(time.Duration(w.LeaseMillis)*time.Millisecond, w.Confined)
 	if w.Session != hello.Session {
 		hello.AckedLoss = 0
+	}
+	if !first && w.Session != hello.Session || len(w.Losses) > 0 {
+		fs.noteLockLoss(w.Session)
 	}
 	for _, loss := range w.Losses {
 		fs.onLockLoss(loss.Ino)

@@ -272,6 +272,8 @@ func (h *heldLock) markLost(err error) {
 	if !h.converting { // else its owner expects that
 		err = fsapi.Wrap(fsapi.Lost, err, "take a lock again")
 		h.via.fatalErr.Store(&err)
+		session, _ := h.via.fs.Succession().Session()
+		h.via.fs.noteLockLoss(session)
 	}
 }
 

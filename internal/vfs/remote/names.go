@@ -200,7 +200,8 @@ func (fs *FS) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name stri
 	var a message.MknodReply
 	startSeq, wantLease := fs.cache.beginFill(dir)
 	request := message.EncodeRequestID(c.Call.Request)
-	wantLease = wantLease && request == "" // a repeat may answer with an inode that has changed or gone
+	// A repeat may answer with an inode that has changed or gone. A mount repeats nothing that was executed.
+	wantLease = wantLease && (request == "" || c.Door.Name == fs.o.QuietDoor)
 	o := &onceCall{op: message.OpMknod, req: &message.Make{Cred: *c, Dir: dir, Name: name, Node: n, WantLease: wantLease, Request: request}, reply: &a}
 	o.onReply = func() {
 		if a.Leased {

@@ -68,6 +68,14 @@ type Options struct {
 	// a snapshot. It may be called concurrently, and must return when ctx ends.
 	WriteBack func(ctx context.Context) error
 
+	// Predecessor, unless it is 0, is the session of an earlier process of the same mount: see Succession.
+	Predecessor fsapi.SessionID
+	// OnLockLoss, if set, is called with the current session when locks have been lost or the session has been replaced, before
+	// further locks are taken. It must not block.
+	OnLockLoss func(fsapi.SessionID)
+	// Node is message.Hello.Node.
+	Node string
+
 	// ServersChanged, where set, is called when Dial may have other servers to choose from: the server said so, or the FS has
 	// connected and may have missed that. It must not block.
 	ServersChanged func()
@@ -138,6 +146,8 @@ type FS struct {
 	nfsClients        nfsClients
 	lossReports       lossReports
 	endingSession     atomic.Bool // Close ends the session: a connection that is lost then is not made again
+	succeeding        atomic.Bool // see Succession.Pending
+	expectsSuccessor  atomic.Bool // see Succession.Expect
 	hasRoamingClients atomic.Bool // message.Hello.HasRoamingClients
 	cachedOpens       cachedOpens
 	idMap             atomic.Pointer[idMap] // nil: ids are not translated
@@ -200,7 +210,7 @@ func (fs *FS) Volume() string {
 func (fs *FS) Close(ctx context.Context) error {
 	lost := fs.dirLease.shutdown(ctx)
 	err := fs.replay.commitAll(ctx)
-	if fs.endingSession.Store(true); err == nil && (fs.linked.Load() || fs.o.Timeout == 0) {
+	if fs.endingSession.Store(true); err == nil && !fs.expectsSuccessor.Load() && (fs.linked.Load() || fs.o.Timeout == 0) {
 		bye, cancel := context.WithTimeout(ctx, 5*time.Second)
 		_ = fs.call(bye, message.OpBye, &message.Empty{}, &message.Empty{}) // else the server ends the session when it is silent for long
 		cancel()
