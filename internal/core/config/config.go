@@ -185,15 +185,16 @@ func NewDrive(name, path string) Drive {
 
 // Fuse is [fuse].
 type Fuse struct {
-	Mount        string        `toml:"mount" doc:"Directory to mount at. Empty: no mount. The flag --mount overrides it."`
-	Volume       string        `toml:"volume" doc:"Volume to mount. Empty: volume.name."`
-	Options      string        `toml:"options" doc:"Mount options, separated by commas: ro, suid, dev, noexec, noatime, noallow_other. They override allow_other. See docs/guides/mounts.md."`
-	AllowOther   bool          `toml:"allow_other" doc:"Let other users than the server's use the mount."`
-	Writeback    bool          `toml:"writeback" doc:"Let the kernel collect small writes before it passes them on."`
-	AsyncDirect  bool          `toml:"async_direct" doc:"Run one thread's direct I/O requests in parallel (O_DIRECT with io_submit). Use it only if no program reads the same files through the page cache meanwhile."`
-	EntryTimeout time.Duration `toml:"entry_timeout" doc:"How long the kernel may cache a name. Changes through REST and other mounts still show at once."`
-	AttrTimeout  time.Duration `toml:"attr_timeout" doc:"How long the kernel may cache attributes."`
-	ReadAhead    Size          `toml:"read_ahead" doc:"Read-ahead of the kernel."`
+	Mount          string        `toml:"mount" doc:"Directory to mount at. Empty: no mount. The flag --mount overrides it."`
+	Volume         string        `toml:"volume" doc:"Volume to mount. Empty: volume.name."`
+	Options        string        `toml:"options" doc:"Mount options, separated by commas: ro, suid, dev, noexec, noatime, noallow_other. They override allow_other. See docs/guides/mounts.md."`
+	AllowOther     bool          `toml:"allow_other" doc:"Let other users than the server's use the mount."`
+	Writeback      bool          `toml:"writeback" doc:"Let the kernel collect small writes before it passes them on."`
+	AsyncDirect    bool          `toml:"async_direct" doc:"Run one thread's direct I/O requests in parallel (O_DIRECT with io_submit). Use it only if no program reads the same files through the page cache meanwhile."`
+	EntryTimeout   time.Duration `toml:"entry_timeout" doc:"How long the kernel may cache a name. Changes through REST and other mounts still show at once."`
+	AttrTimeout    time.Duration `toml:"attr_timeout" doc:"How long the kernel may cache attributes."`
+	ReadAhead      Size          `toml:"read_ahead" doc:"Read-ahead of the kernel."`
+	RestartTimeout time.Duration `toml:"restart_timeout" doc:"How long programs on the server's mounts wait for it after a restart or a crash. Their calls then fail. 0: the mounts end with the server."`
 }
 
 // Rest is [rest].
@@ -443,7 +444,7 @@ func Default() Config {
 		Engine:     Engine{Kind: "pebble", Cache: 4 << 30, Term: time.Minute},
 		Keys:       Keys{Wrap: "password", Wait: time.Minute},
 		Volume:     Volume{Name: "main", Cipher: AutoCipher, Hash: "auto"},
-		Fuse:       Fuse{AllowOther: true, EntryTimeout: 5 * time.Minute, AttrTimeout: 5 * time.Minute, ReadAhead: 8 << 20},
+		Fuse:       Fuse{AllowOther: true, EntryTimeout: 5 * time.Minute, AttrTimeout: 5 * time.Minute, ReadAhead: 8 << 20, RestartTimeout: 2 * time.Minute},
 		Rest:       Rest{Listen: "127.0.0.1:7420"},
 		WebDAV:     WebDAV{Listen: "auto"},
 		S3:         S3{Listen: "auto", Region: "us-east-1", NewBuckets: "auto"},

@@ -529,6 +529,7 @@ func (c *Config) checkDurations() error {
 		v        time.Duration
 		min, max time.Duration
 	}{
+		{"fuse.restart_timeout", c.Fuse.RestartTimeout, 0, 24 * time.Hour},
 		{"fuse.entry_timeout", c.Fuse.EntryTimeout, 0, 24 * time.Hour},
 		{"fuse.attr_timeout", c.Fuse.AttrTimeout, 0, 24 * time.Hour},
 		{"engine.lease_term", c.Engine.Term, time.Second, time.Hour},

@@ -79,9 +79,9 @@ func sxTime(t time.Time) fuse.SxTime {
 // are excluded. The inodes of snapshots never change, and may be cached.
 func cacheable(i fsapi.Ino) bool { return i < fsapi.FirstVirtualIno || i >= fsapi.FirstSnapshotIno }
 
-// fillEntry fills in the reply to a lookup in dir. An entry that races with another door's change gets no
+// fillEntry fills in the reply to a lookup of name in dir. An entry that races with another door's change gets no
 // timeout, so that the kernel does not cache it (K1).
-func (r *raw) fillEntry(out *fuse.EntryOut, a *fsapi.Attr, dir fsapi.Ino) {
+func (r *raw) fillEntry(out *fuse.EntryOut, a *fsapi.Attr, dir fsapi.Ino, name string) {
 	out.NodeId = uint64(a.Ino)
 	fillAttr(&out.Attr, a)
 	r.noteMode(a)
@@ -97,6 +97,7 @@ func (r *raw) fillEntry(out *fuse.EntryOut, a *fsapi.Attr, dir fsapi.Ino) {
 		out.SetEntryTimeout(r.cacheTimeout(r.o.EntryTimeout, dir))
 	}
 	out.SetAttrTimeout(r.cacheTimeout(r.o.AttrTimeout, a.Ino))
+	r.cached.note(cachedEntry{dir, a.Ino}, name, max(r.o.EntryTimeout, r.o.AttrTimeout))
 }
 
 // cacheTimeout returns t, or 0 if the inode is contended. The writers of a contended inode do not wait for this
@@ -123,5 +124,6 @@ func (r *raw) fillAttrOut(out *fuse.AttrOut, a *fsapi.Attr) {
 	}
 	if cacheable(a.Ino) {
 		out.SetTimeout(r.cacheTimeout(r.o.AttrTimeout, a.Ino))
+		r.cached.note(cachedEntry{Ino: a.Ino}, "", r.o.AttrTimeout)
 	}
 }

@@ -39,6 +39,9 @@ func (r *raw) barrier(ctx context.Context) error {
 	if err := r.syncVolume(ctx); err != nil {
 		return err
 	}
+	if r.state.Unreported.Swap(0) != 0 {
+		return errors.Join(errCrashLoss, r.lost.take())
+	}
 	if err := r.lost.take(); err != nil || r.o.Losses == nil {
 		return err
 	}

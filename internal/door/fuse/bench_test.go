@@ -7,7 +7,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/fuse/mountstate"
 	"github.com/strakefs/strake/internal/vfs/model"
 )
 
@@ -19,7 +19,12 @@ func door(b *testing.B) (r *raw, node, fh uint64) {
 	if err := o.setDefaults(); err != nil {
 		b.Fatal(err)
 	}
-	r = &raw{o: o, fs: o.FS, log: o.Log, creds: creds{door: fsapi.ParseDoor(o.Door)}, aborted: make(chan struct{})}
+	state, err := mountstate.New(o.writeLogBytes())
+	if err != nil {
+		b.Fatal(err)
+	}
+	b.Cleanup(state.Close)
+	r = newServer(o, state).r
 	r.inval = newInvalidator(nil, o.Door)
 	in := &fuse.CreateIn{Flags: 2}
 	in.NodeId = 1

@@ -3,10 +3,13 @@
 package fuse
 
 import (
+	"time"
+
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/fuse/mountstate"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -20,6 +23,7 @@ func (r *raw) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut
 			return st
 		}
 	}
+	r.closeUndelivered(h)
 	cred := r.creds.of(h)
 	if r.o.NoAtime || r.o.NoDirAtime || in.Flags&unix.O_NOATIME != 0 {
 		quiet := *cred
@@ -30,13 +34,19 @@ func (r *raw) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut
 	if err != nil {
 		return r.status("opendir", h, err)
 	}
-	if out.Fh, err = r.dirs.put(&dirHandle{dir: d, ino: ino(h)}); err != nil {
+	handle := &dirHandle{dir: d, ino: ino(h)}
+	if _, err = r.dirs.put(handle, func(fh uint64) (err error) {
+		handle.number = fh | handleTag(h)
+		handle.slot, err = r.recordHandle(h, handle.number, handle.ino, 0, time.Time{}, mountstate.HandleDir)
+		return err
+	}); err != nil {
 		_ = d.Close()
 		return r.status("opendir", h, err)
 	}
-	if !cacheable(ino(h)) {
+	if out.Fh = handle.number; !cacheable(ino(h)) {
 		return fuse.OK
 	}
+	r.cached.dropInheritedPages(ino(h))
 	out.OpenFlags = fuse.FOPEN_CACHE_DIR
 	if !r.o.Shared && r.inval.awaitInode(ino(h)) {
 		out.OpenFlags |= fuse.FOPEN_KEEP_CACHE
@@ -59,7 +69,7 @@ func (r *raw) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntry
 			return false
 		}
 		if e.Attr.Ino != 0 && e.Name != "." && e.Name != ".." {
-			r.fillEntry(o, &e.Attr, ino(&in.InHeader))
+			r.fillEntry(o, &e.Attr, ino(&in.InHeader), e.Name)
 		}
 		return true
 	})
@@ -73,10 +83,35 @@ func (r *raw) readDir(in *fuse.ReadIn, attrs bool, add func(*fsapi.Dirent) bool)
 	}
 	r.inval.begin()
 	defer r.inval.end()
+	dir, err := r.openedDir(&in.InHeader, d)
+	if err != nil {
+		return r.status("readdir", &in.InHeader, err)
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return r.status("readdir", &in.InHeader, vfs.ResumeDir(r.uninterruptible(&in.InHeader), d.dir, in.Offset, attrs,
+	return r.status("readdir", &in.InHeader, vfs.ResumeDir(r.uninterruptible(&in.InHeader), dir, in.Offset, attrs,
 		func(e fsapi.Dirent) bool { return add(&e) }))
+}
+
+// openedDir returns the directory of a handle, and opens it if an earlier process has made the handle.
+func (r *raw) openedDir(h *fuse.InHeader, d *dirHandle) (dir vfs.Dir, err error) {
+	d.opening.Lock()
+	defer d.opening.Unlock()
+	if d.dir == nil {
+		if dir, err = r.fs.OpenDir(r.uninterruptible(h), d.cred, d.ino); err == nil {
+			d.dir = dir
+		}
+	}
+	return d.dir, err
+}
+
+func (d *dirHandle) close() error {
+	d.opening.Lock()
+	defer d.opening.Unlock()
+	if d.dir == nil {
+		return nil
+	}
+	return d.dir.Close()
 }
 
 // dirEntry converts a directory entry. Its d_ino equals the st_ino that stat returns for the name.
@@ -94,11 +129,20 @@ func (r *raw) FsyncDir(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	if d == nil {
 		return fuse.EBADF
 	}
-	err := d.dir.Sync(r.interruptible(cancel, &in.InHeader))
+	dir, err := r.openedDir(&in.InHeader, d)
+	if err != nil {
+		return r.status("fsyncdir", &in.InHeader, err)
+	}
+	point := r.unsynced.beforeSync(d.ino)
+	err = dir.Sync(r.interruptible(cancel, &in.InHeader))
 	if retry(err, in.Pid) {
 		ctx := killable(r, cancel, &in.InHeader)
 		defer ctx.end()
-		err = d.dir.Sync(ctx)
+		err = dir.Sync(ctx)
+	}
+	if err == nil {
+		r.unsynced.synced(point)
+		err = r.unsynced.takeLoss(d.ino)
 	}
 	return r.status("fsyncdir", &in.InHeader, err)
 }
@@ -107,9 +151,13 @@ func (r *raw) FsyncDir(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 func (r *raw) ReleaseDir(in *fuse.ReleaseIn) { r.closeDir(in.Fh) }
 
 func (r *raw) closeDir(fh uint64) {
-	if d := r.dirs.drop(fh); d != nil {
-		if err := d.dir.Close(); err != nil {
-			r.log.Warn("closing a directory failed", "inode", d.ino, "err", err)
-		}
+	d := r.dirs.get(fh)
+	if d == nil || d.number != fh {
+		return
+	}
+	r.state.Handles.Remove(d.slot) // before another handle can have its place
+	r.dirs.drop(fh)
+	if err := d.close(); err != nil {
+		r.log.Warn("closing a directory failed", "inode", d.ino, "err", err)
 	}
 }

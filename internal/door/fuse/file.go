@@ -4,6 +4,7 @@ package fuse
 
 import (
 	"cmp"
+	"context"
 	"sync"
 	"syscall"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/fuse/mountstate"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -60,6 +62,7 @@ func (r *raw) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.S
 		out.Fh, out.OpenFlags = helperHandle, fuse.FOPEN_DIRECT_IO|fuse.FOPEN_KEEP_CACHE|fuse.FOPEN_NOFLUSH
 		return fuse.OK
 	}
+	r.closeUndelivered(h)
 	c := r.creds.of(h)
 	flags := r.openFlags(in.Flags) &^ vfs.OpenExcl
 	if err := r.mayWrite(flags); err != nil {
@@ -76,14 +79,17 @@ func (r *raw) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.S
 		r.noteOpened(handle)
 	}
 	if truncates {
+		r.noteTruncation(handle.ino, h.Uid, 0)
 		err = r.afterWrite(h, handle, in.Mode&fuse.OPEN_KILL_SUIDGID != 0)
+	} else {
+		r.cached.dropInheritedPages(handle.ino)
 	}
 	if stale {
 		r.dropAttr(handle.ino)
 	}
 	if err == nil {
 		r.sizeOnOpen(handle)
-		err = r.registerHandle(handle, out)
+		err = r.registerHandle(h, handle, out)
 	}
 	if err != nil {
 		_ = f.Close()
@@ -97,26 +103,53 @@ func (r *raw) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, out *fus
 	r.inval.begin()
 	defer r.inval.end()
 	h := &in.InHeader
+	r.closeUndelivered(h)
 	c := r.creds.of(h)
 	flags := r.openFlags(in.Flags)
 	if err := r.mayWrite(flags); err != nil {
 		return r.status("create", h, err)
 	}
 	r.inval.history.noteName(ino(h), name)
-	a, f, err := r.fs.Create(r.uninterruptible(&in.InHeader), c, ino(h), name, vfs.NewNode{
-		Type: fsapi.TypeRegular, Mode: in.Mode & fsapi.ModeMask, Umask: in.Umask,
-	}, flags)
+	a, f, err := r.create(r.uninterruptible(h), in, name, flags)
 	if err != nil {
 		return r.status("create", h, err)
 	}
-	if err := r.registerHandle(&fileHandle{file: f, ino: a.Ino, cred: c, flags: flags, appends: appends(in.Flags)}, &out.OpenOut); err != nil {
+	if err := r.registerHandle(h, &fileHandle{file: f, ino: a.Ino, cred: c, flags: flags, appends: appends(in.Flags)}, &out.OpenOut); err != nil {
 		_ = f.Close()
 		return r.status("create", h, err)
 	}
 	r.inval.negative.drop(ino(h), name)
-	r.fillEntry(&out.EntryOut, &a, ino(h))
+	r.fillEntry(&out.EntryOut, &a, ino(h), name)
 	r.publish(h, 0)
 	return fuse.OK
+}
+
+// create is raw.execute for a new file that is opened.
+func (r *raw) create(ctx context.Context, in *fuse.CreateIn, name string, flags vfs.OpenFlags) (a fsapi.Attr, f vfs.File, err error) {
+	h := &in.InHeader
+	c := r.creds.of(h)
+	if flags&vfs.OpenExcl != 0 { // any other can be repeated
+		if c, a, err = r.once(ctx, h); c == nil {
+			if err == nil {
+				f, err = r.fs.Open(ctx, r.creds.of(h), a.Ino, flags&^(vfs.OpenExcl|vfs.OpenTrunc))
+			}
+			return a, f, err
+		}
+	}
+	ch := &change{changeHead{Kind: changeMake, Ino: ino(h), Type: fsapi.TypeRegular, Mode: in.Mode & fsapi.ModeMask, Umask: in.Umask}, name, ""}
+	before := r.names.counter(ctx, ch.Ino)
+	if a, f, err = r.fs.Create(ctx, c, ch.Ino, name, vfs.NewNode{Type: ch.Type, Mode: ch.Mode, Umask: ch.Umask}, flags); err == nil {
+		r.names.record(h, ch, before, a.Ino)
+	}
+	return a, f, err
+}
+
+// noteTruncation records that a file has got a new size.
+func (r *raw) noteTruncation(ino fsapi.Ino, uid uint32, size int64) {
+	if size == 0 {
+		r.unsynced.endLoss(ino)
+	}
+	r.unsynced.note(write{Ino: ino, Kind: writeTruncate, Off: size}, uid, nil)
 }
 
 // Tmpfile implements fuse.RawFileSystem. O_TMPFILE is not supported, and programs fall back to a named file.
@@ -125,16 +158,27 @@ func (r *raw) Tmpfile(<-chan struct{}, *fuse.CreateIn, *fuse.CreateOut) fuse.Sta
 }
 
 // registerHandle assigns f its handle number, and chooses the caching mode in the reply to OPEN or CREATE.
-func (r *raw) registerHandle(f *fileHandle, out *fuse.OpenOut) (err error) {
+func (r *raw) registerHandle(h *fuse.InHeader, f *fileHandle, out *fuse.OpenOut) (err error) {
 	passthrough := r.tryPassthrough(f, out)
-	if out.Fh, err = r.files.put(f); err != nil {
+	btime, traits := btimeAtOpen(f.file), uint32(0)
+	if f.appends {
+		traits = mountstate.HandleAppends
+	}
+	if r.unsynced.admit(f); f.failure() != nil {
+		traits = mountstate.HandleBroken
+	}
+	if _, err = r.files.put(f, func(fh uint64) (err error) {
+		f.number, f.generation = fh|handleTag(h), r.state.Generation
+		f.slot, err = r.recordHandle(h, f.number, f.ino, f.flags, btime, traits)
+		return err
+	}); err != nil {
 		if f.use != nil {
 			f.use.Close()
 		}
 		return err
 	}
-	switch {
-	case passthrough:
+	switch out.Fh = f.number; {
+	case passthrough, f.failure() != nil:
 	case !cacheable(f.ino):
 		out.OpenFlags = fuse.FOPEN_DIRECT_IO
 	case f.flags&vfs.OpenDirect != 0 && r.directMmap:
@@ -223,21 +267,30 @@ func (r *raw) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint
 	file := f.file
 	cached := in.WriteFlags&fuse.WRITE_CACHE != 0
 	if cached {
+		file = f.pageFile()
 		r.pages.beginWrite()
 		defer r.pages.endWrite()
 	}
 	appending := in.Flags&syscall.O_APPEND != 0 && !cached
-	if appending {
-		var err error
-		if file, err = r.appender(f); err != nil {
-			return 0, r.status("write", &in.InHeader, err)
-		}
-	}
 	ctx := killable(r, cancel, &in.InHeader)
 	defer ctx.end()
-	n, err := file.WriteAt(ctx, data, int64(in.Offset))
+	logged, written := write{Ino: f.ino, Kind: writeData, Off: int64(in.Offset)}, 0
+	if appending {
+		var err error
+		if file, err = r.appender(f); err == nil {
+			written, err = r.appendedBefore(ctx, in, f, data)
+		}
+		if err != nil {
+			return 0, r.status("write", &in.InHeader, err)
+		}
+		logged.Off = atEnd
+	}
+	n, err := file.WriteAt(ctx, data[written:], int64(in.Offset))
+	if n += written; n > 0 {
+		r.unsynced.note(logged, f.cred.Uid, data[:n])
+	}
 	err = cmp.Or(err, r.afterWrite(&in.InHeader, f, in.WriteFlags&fuse.WRITE_KILL_SUIDGID != 0))
-	if cached && err != nil && n < len(data) && r.o.Losses != nil {
+	if cached && err != nil && n < len(data) && r.o.Losses != nil && !r.conn.Cancelled() {
 		r.o.Losses.RecordLoss(f.ino, int64(in.Offset)+int64(n), int64(len(data)-n), err)
 	}
 	if n < len(data) { // the kernel's pages have bytes that the file does not
@@ -265,6 +318,9 @@ func (r *raw) appender(f *fileHandle) (vfs.File, error) {
 	defer f.opening.Unlock()
 	if a := f.appender.Load(); a != nil {
 		return *a, nil
+	}
+	if err := f.failure(); err != nil {
+		return nil, err
 	}
 	flags := f.flags&^(vfs.OpenTrunc|vfs.OpenExcl) | vfs.OpenAppend
 	a, err := r.fs.Open(r.uninterruptible(nil), f.cred, f.ino, flags)
@@ -321,6 +377,7 @@ func (r *raw) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	}
 	owner := r.owner(in.LockOwner)
 	r.flushed(f, in.LockOwner)
+	r.held.dropRanges(f.ino, in.LockOwner)
 	ctx := r.uninterruptible(&in.InHeader)
 	if f.flags&vfs.OpenWrite != 0 { // its close waits while nothing can be stored (D33)
 		waiting := killable(r, cancel, &in.InHeader)
@@ -331,7 +388,7 @@ func (r *raw) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	if f.flags&vfs.OpenWrite != 0 {
 		r.publish(&in.InHeader, 0)
 	}
-	if err == nil {
+	if err = cmp.Or(err, f.takeOwedError()); err == nil {
 		return fuse.Status(f.pageErrno.Swap(0))
 	}
 	if fsapi.KindOf(err) == fsapi.Interrupted { // many programs take EINTR from close(2) for a success
@@ -353,19 +410,26 @@ func (r *raw) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 		return fuse.EBADF
 	}
 	dataOnly := in.FsyncFlags&fsyncDataOnly != 0
-	st := r.publishStatus("fsync", &in.InHeader, 0, f.handles(func(v vfs.File) error {
+	point := r.unsynced.beforeSync(f.ino)
+	err := f.handles(func(v vfs.File) error {
 		err := v.Sync(r.interruptible(cancel, &in.InHeader), dataOnly)
 		if retry(err, in.Pid) {
 			ctx := killable(r, cancel, &in.InHeader)
 			defer ctx.end()
 			err = v.Sync(ctx, dataOnly)
 		}
-		if fsapi.KindOf(err) == fsapi.Lost { // Samba syncs before it closes, and checks only the close
-			f.pageErrno.Store(int32(syscall.EIO))
-		}
 		return err
-	}))
-	if !st.Ok() {
+	})
+	if err == nil {
+		r.unsynced.synced(point)
+	}
+	if err == nil || f.failure() != nil {
+		err = cmp.Or(r.unsynced.takeLoss(f.ino), f.takeOwedError(), err)
+	}
+	if fsapi.KindOf(err) == fsapi.Lost { // Samba syncs before it closes, and checks only the close
+		f.pageErrno.Store(int32(syscall.EIO))
+	}
+	if st := r.publishStatus("fsync", &in.InHeader, 0, err); !st.Ok() {
 		return st
 	}
 	f.pageErrno.Store(0) // an earlier fsync has reported it, and the program has gone on
@@ -376,10 +440,12 @@ func (r *raw) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 func (r *raw) Release(_ <-chan struct{}, in *fuse.ReleaseIn) { r.closeFile(in.Fh) }
 
 func (r *raw) closeFile(fh uint64) {
-	f := r.files.drop(fh)
-	if f == nil {
+	f := r.files.get(fh)
+	if f == nil || f.number != fh {
 		return
 	}
+	r.state.Handles.Remove(f.slot) // before another handle can have its place
+	r.files.drop(fh)
 	if f.use != nil {
 		f.use.Close()
 	}
@@ -398,6 +464,9 @@ func (r *raw) Fallocate(cancel <-chan struct{}, in *fuse.FallocateIn) fuse.Statu
 	ctx := killable(r, cancel, &in.InHeader)
 	defer ctx.end()
 	err := f.file.Allocate(ctx, vfs.AllocMode(in.Mode), int64(in.Offset), int64(in.Length))
+	if err == nil {
+		r.unsynced.note(write{Ino: f.ino, Kind: writeAllocate, Mode: vfs.AllocMode(in.Mode), Off: int64(in.Offset), Len: int64(in.Length)}, f.cred.Uid, nil)
+	}
 	return r.publishStatus("fallocate", &in.InHeader, 0, cmp.Or(err, r.afterWrite(&in.InHeader, f, in.Uid != 0)))
 }
 
@@ -435,6 +504,9 @@ func (r *raw) CopyFileRange(cancel <-chan struct{}, in *fuse.CopyFileRangeIn) (u
 	ctx := killable(r, cancel, &in.InHeader)
 	defer ctx.end()
 	n, err := from.file.CopyRange(ctx, int64(in.OffIn), to.file, int64(in.OffOut), int64(min(in.Len, maxCopy)))
+	if n > 0 {
+		r.unsynced.note(write{Ino: to.ino, Kind: writeOther}, to.cred.Uid, nil)
+	}
 	err = cmp.Or(err, r.afterWrite(&in.InHeader, to, in.Uid != 0))
 	if err != nil && n == 0 {
 		return 0, r.status("copy_file_range", &in.InHeader, err)

@@ -14,7 +14,7 @@ func TestTable(t *testing.T) {
 	}
 	const n = 3 * blockSize
 	for i := range n {
-		fh, err := tab.put(&i)
+		fh, err := tab.put(&i, nil)
 		if err != nil || fh != uint64(i+1) {
 			t.Fatalf("handle %d got number %d, %v", i, fh, err)
 		}
@@ -28,7 +28,7 @@ func TestTable(t *testing.T) {
 		t.Error("a dropped handle is still there")
 	}
 	x := -1
-	if fh, err := tab.put(&x); fh != 5 || err != nil {
+	if fh, err := tab.put(&x, nil); fh != 5 || err != nil {
 		t.Errorf("the free number 5 is not used again but %d, %v", fh, err)
 	}
 	seen := 0
@@ -45,7 +45,7 @@ func TestTableConcurrently(t *testing.T) {
 		wg.Go(func() {
 			for i := range 3000 {
 				v := w<<20 | i
-				fh, err := tab.put(&v)
+				fh, err := tab.put(&v, nil)
 				if err != nil {
 					t.Error(err)
 					return

@@ -9,21 +9,17 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"os/signal"
-	"runtime"
 	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/strakefs/strake/internal/door/fuse/keeper"
 )
 
-// A thread that waits for its own mount cannot be killed, and keeps /dev/fuse open. If the process were killed then,
-// nothing would ever answer the thread or end the connection. So this program starts copies of itself, under these
-// names, which either do the waiting or end it.
-const (
-	fsyncHelperName = "strake-writeback"
-	watchdogName    = "strake-watchdog"
-)
+// A thread that waits for its own mount cannot be killed, and keeps /dev/fuse open. So this program starts copies of itself:
+// one under this name, which does the waiting, and a keeper, which ends the waits that remain.
+const fsyncHelperName = "strake-writeback"
 
 // init runs on the main thread, so the helper's requests carry its process ID.
 func init() {
@@ -31,8 +27,8 @@ func init() {
 	case fsyncHelperName:
 		runFsyncHelper()
 		os.Exit(0)
-	case watchdogName:
-		runWatchdog()
+	case keeper.Name:
+		keeper.Main(keeper.Hooks{Dying: Dying, ExitsWithFailure: exitsWithFailure, Abort: abortDevice})
 		os.Exit(0)
 	}
 }
@@ -98,54 +94,4 @@ func fsyncAlias(path string) byte {
 	defer func() { _ = unix.Close(fd) }()
 	cause, _ := errors.AsType[syscall.Errno](unix.Fsync(fd))
 	return byte(cause)
-}
-
-// startWatchdog starts a process that aborts a FUSE connection if this process dies before stop is called.
-func startWatchdog(connection string) (stop func(), err error) {
-	abort, err := openAbortFile(connection)
-	if err != nil {
-		return nil, err
-	}
-	defer abort.Close()
-	cmd := helperCommand(context.Background(), watchdogName)
-	cmd.ExtraFiles = []*os.File{abort}
-	cmd.SysProcAttr.Pdeathsig = syscall.SIGUSR1
-	ready, stopped := make(chan error), make(chan struct{})
-	go func() {
-		// A pipe would stay open while one thread is stuck. Pdeathsig comes when the thread that started the
-		// child ends, so that thread must do nothing else.
-		runtime.LockOSThread()
-		defer runtime.UnlockOSThread()
-		h, err := startHelper(cmd)
-		if err != nil {
-			ready <- err
-			return
-		}
-		defer h.end()
-		_, err = h.out.ReadByte()
-		ready <- err
-		if err == nil {
-			<-stopped
-		}
-	}()
-	if err := <-ready; err != nil {
-		return nil, err
-	}
-	return func() { close(stopped) }, nil
-}
-
-// runWatchdog writes a byte when it is ready. Descriptor 3 is the connection's abort file.
-func runWatchdog() {
-	signal.Ignore(syscall.SIGTERM) // systemd sends it to all processes of a service that stops
-	parentDied := make(chan os.Signal, 1)
-	signal.Notify(parentDied, syscall.SIGUSR1)
-	if _, err := os.Stdout.Write([]byte{0}); err != nil {
-		return
-	}
-	go func() { // the signal is missed if the parent died before Notify
-		_, _ = io.Copy(io.Discard, os.Stdin)
-		parentDied <- syscall.SIGUSR1
-	}()
-	<-parentDied
-	_, _ = unix.Write(3, []byte("1")) // nobody is left to report to
 }

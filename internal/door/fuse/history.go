@@ -40,12 +40,12 @@ type history struct {
 	// reply about the key may still be in flight.
 	changed, cached [1 << stampBits]atomic.Int64
 
-	inodes keySet // all inodes ever sent to the kernel
-	names  keySet // the nameKey of all names that it has requested, and the listKey of all directories read by READDIRPLUS
+	inodes *keySet // all inodes ever sent to the kernel, also by earlier processes
+	names  keySet  // the nameKey of all names that it has requested, and the listKey of all directories read by READDIRPLUS
 }
 
 func newHistory() *history {
-	h := &history{seed: maphash.MakeSeed(), start: time.Now()}
+	h := &history{seed: maphash.MakeSeed(), start: time.Now(), inodes: new(keySet)}
 	h.noteInode(fsapi.RootIno)
 	return h
 }

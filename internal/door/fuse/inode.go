@@ -3,6 +3,7 @@
 package fuse
 
 import (
+	"context"
 	"errors"
 	"math"
 	"syscall"
@@ -42,12 +43,13 @@ func (r *raw) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out 
 			}
 			if hist := r.inval.history; hist.mayCache(hist.nameKey(ino(h), name), listKey(ino(h))) {
 				out.SetEntryTimeout(r.cacheTimeout(r.o.NegativeTimeout, ino(h)))
+				r.cached.note(cachedEntry{Dir: ino(h)}, name, r.o.NegativeTimeout)
 			}
 			return fuse.OK
 		}
 		return r.status("lookup", h, err)
 	}
-	r.fillEntry(out, &a, ino(h))
+	r.fillEntry(out, &a, ino(h), name)
 	return fuse.OK
 }
 
@@ -62,7 +64,7 @@ func (r *raw) lookupHandle(cancel <-chan struct{}, h *fuse.InHeader, out *fuse.E
 	if err != nil || a.Nlink == 0 {
 		return fuse.Status(syscall.ESTALE)
 	}
-	r.fillEntry(out, &a, a.Ino)
+	r.fillEntry(out, &a, a.Ino, ".")
 	return fuse.OK
 }
 
@@ -94,6 +96,7 @@ func (r *raw) Statx(cancel <-chan struct{}, in *fuse.StatxIn, out *fuse.StatxOut
 	r.noteMode(&a)
 	if cacheable(a.Ino) {
 		out.SetTimeout(r.cacheTimeout(r.o.AttrTimeout, a.Ino))
+		r.cached.note(cachedEntry{Ino: a.Ino}, "", r.o.AttrTimeout)
 	}
 	return fuse.OK
 }
@@ -134,10 +137,13 @@ func (r *raw) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.Attr
 	if err != nil {
 		return r.status("setattr", &in.InHeader, err)
 	}
+	if f := r.files.get(in.Fh); f != nil && in.Valid&fuse.FATTR_FH != 0 && s.Size != nil && f.failure() != nil {
+		return r.status("setattr", &in.InHeader, f.failure())
+	}
 	c := r.creds.of(&in.InHeader)
 	ctx := killable(r, cancel, &in.InHeader)
 	defer ctx.end()
-	a, err := r.fs.Setattr(ctx, c, ino(&in.InHeader), s)
+	a, err := r.setattr(ctx, &in.InHeader, c, ino(&in.InHeader), s)
 	if err == nil && s.Size != nil && in.Valid&fuse.FATTR_KILL_SUIDGID != 0 {
 		err = r.dropSetID(&in.InHeader, c, &a)
 	}
@@ -150,6 +156,24 @@ func (r *raw) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.Attr
 	r.publish(&in.InHeader, 0)
 	r.fillAttrOut(out, &a)
 	return fuse.OK
+}
+
+// setattr is vfs.FS.Setattr, and records the change for the next process.
+func (r *raw) setattr(ctx context.Context, h *fuse.InHeader, c *fsapi.Cred, ino fsapi.Ino, s vfs.SetAttr) (fsapi.Attr, error) {
+	before := r.names.counter(ctx, ino)
+	a, err := r.fs.Setattr(ctx, c, ino, s)
+	if err != nil {
+		return a, err
+	}
+	if ch := setattrChange(&s, &a); ch.Flags != 0 {
+		r.names.record(h, ch, before, ino)
+	}
+	if s.Size != nil {
+		r.noteTruncation(ino, h.Uid, *s.Size)
+	} else if a.Type == fsapi.TypeRegular && setsTimes(&s) && !r.o.Shared { // there, a file that is only touched would break
+		r.unsynced.note(write{Ino: ino, Kind: writeTimes}, h.Uid, nil)
+	}
+	return a, nil
 }
 
 // flushTimes is the mask of the SETATTR with which the kernel writes back cached timestamps (fuse_flush_times).

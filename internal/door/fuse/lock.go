@@ -56,6 +56,11 @@ func (r *raw) setLock(ctx context.Context, in *fuse.LkIn, wait bool) fuse.Status
 	if l.Type != vfs.LockWrite {
 		r.writeBack(f.ino)
 	}
+	if l.Type == vfs.LockNone || l.Flock && wait { // an flock is given up before the wait for its conversion
+		released := l
+		released.Type = vfs.LockNone
+		r.held.record(f, released)
+	}
 	err = f.file.SetLock(ctx, l, wait)
 	// A server may cancel the wait when a connection breaks. That must be retried: if no signal is pending, the
 	// kernel would pass EINTR on to the program as errno 512 (ERESTARTSYS).
@@ -67,6 +72,7 @@ func (r *raw) setLock(ctx context.Context, in *fuse.LkIn, wait bool) fuse.Status
 	}
 	r.noteLock(f, &l)
 	if l.Type != vfs.LockNone {
+		r.held.record(f, l)
 		err = r.refresh(f)
 	}
 	return r.status("setlk", &in.InHeader, err)
@@ -109,6 +115,9 @@ func (r *raw) noteLock(f *fileHandle, l *vfs.Lock) {
 	if !l.Flock && l.Type != vfs.LockNone && !slices.Contains(f.owners, l.Owner.Owner) {
 		f.owners = append(f.owners, l.Owner.Owner)
 	}
+	if l.Flock && !slices.Contains(f.flockers, l.Owner.Owner) {
+		f.flockers = append(f.flockers, l.Owner.Owner)
+	}
 	f.locked.Store(true)
 	if l.Type == vfs.LockWrite || l.Flock || l.Start == 0 && l.End == math.MaxInt64 {
 		r.markWriteLocked(f, l.Type == vfs.LockWrite)
@@ -143,10 +152,12 @@ func (r *raw) releaseLocks(f *fileHandle) {
 		return
 	}
 	r.locks.Lock()
-	owners := f.owners
+	owners, flockers := f.owners, f.flockers
 	r.markWriteLocked(f, false)
 	r.locks.Unlock()
+	r.held.dropFlocks(f, flockers)
 	for _, o := range owners {
+		r.held.dropRanges(f.ino, o)
 		_ = f.file.Flush(r.uninterruptible(nil), r.owner(o)) // RELEASE cannot report an error
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/units"
@@ -47,7 +48,7 @@ func refusal(word string) string {
 	case "uid", "gid":
 		return "files have their own owners. Leave it out, and use chown, or mount as a user with --user"
 	}
-	return "it is not one of ro, rw, sync, async, fsname=NAME, plain_cache=SIZE, " +
+	return "it is not one of ro, rw, sync, async, fsname=NAME, plain_cache=SIZE, restart_timeout=DURATION, " +
 		"or of these, each also with no before it: suid, dev, exec, atime, diratime, dirleases, allow_other"
 }
 
@@ -77,6 +78,14 @@ func (o *Options) Set(list string) error {
 				return fsapi.Wrap(fsapi.Invalid, err, "mount option plain_cache")
 			}
 			o.PlainCache = int64(n)
+			continue
+		}
+		if text, ok := strings.CutPrefix(word, "restart_timeout="); ok {
+			d, err := time.ParseDuration(text)
+			if err != nil || d < 0 {
+				return fsapi.Errorf(fsapi.Invalid, "mount option %q: give a duration such as 90s or 5m, or 0", word)
+			}
+			o.Restart.Timeout = d
 			continue
 		}
 		name, off := strings.CutPrefix(word, "no")

@@ -16,12 +16,13 @@ func (r *raw) make(op string, h *fuse.InHeader, name string, n vfs.NewNode, out 
 	r.inval.begin()
 	defer r.inval.end()
 	r.inval.history.noteName(ino(h), name)
-	a, err := r.fs.Mknod(r.uninterruptible(h), r.creds.of(h), ino(h), name, n)
+	head := changeHead{Kind: changeMake, Ino: ino(h), Type: n.Type, Mode: n.Mode, Umask: n.Umask, Rdev: n.Rdev}
+	a, err := r.execute(r.uninterruptible(h), h, &change{head, name, n.Target})
 	if err != nil {
 		return r.status(op, h, err)
 	}
 	r.inval.negative.drop(ino(h), name)
-	r.fillEntry(out, &a, ino(h))
+	r.fillEntry(out, &a, ino(h), name)
 	r.publish(h, 0)
 	return fuse.OK
 }
@@ -60,23 +61,26 @@ func (r *raw) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.En
 	r.inval.begin()
 	defer r.inval.end()
 	r.inval.history.noteName(ino(&in.InHeader), name)
-	a, err := r.fs.Link(r.uninterruptible(&in.InHeader), r.creds.of(&in.InHeader), fsapi.Ino(in.Oldnodeid), ino(&in.InHeader), name)
+	head := changeHead{Kind: changeLink, Ino: ino(&in.InHeader), Other: fsapi.Ino(in.Oldnodeid)}
+	a, err := r.execute(r.uninterruptible(&in.InHeader), &in.InHeader, &change{head, name, ""})
 	if err != nil {
 		return r.status("link", &in.InHeader, err)
 	}
-	r.fillEntry(out, &a, ino(&in.InHeader))
+	r.fillEntry(out, &a, ino(&in.InHeader), name)
 	r.publish(&in.InHeader, 0)
 	return fuse.OK
 }
 
 // Unlink implements fuse.RawFileSystem.
 func (r *raw) Unlink(_ <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
-	return r.publishStatus("unlink", h, 0, r.fs.Unlink(r.uninterruptible(h), r.creds.of(h), ino(h), name))
+	_, err := r.execute(r.uninterruptible(h), h, &change{changeHead{Kind: changeUnlink, Ino: ino(h)}, name, ""})
+	return r.publishStatus("unlink", h, 0, err)
 }
 
 // Rmdir implements fuse.RawFileSystem.
 func (r *raw) Rmdir(_ <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
-	return r.publishStatus("rmdir", h, 0, r.fs.Rmdir(r.uninterruptible(h), r.creds.of(h), ino(h), name))
+	_, err := r.execute(r.uninterruptible(h), h, &change{changeHead{Kind: changeRmdir, Ino: ino(h)}, name, ""})
+	return r.publishStatus("rmdir", h, 0, err)
 }
 
 // Rename implements fuse.RawFileSystem: RENAME, and RENAME2 with the flags of
@@ -90,11 +94,16 @@ func (r *raw) Rename(cancel <-chan struct{}, in *fuse.RenameIn, from, to string)
 	ctx := killable(r, cancel, h)
 	defer ctx.end()
 	r.inval.history.noteName(toDir, to)
-	err := r.fs.Rename(ctx, r.creds.of(h), ino(h), from, toDir, to, flags)
+	err := r.unsynced.checkWhole(ctx, r.creds.of(h), ino(h), from)
 	if err == nil {
+		_, err = r.execute(ctx, h, &change{changeHead{Kind: changeRename, Ino: ino(h), Other: toDir, Flags: in.Flags}, from, to})
+	}
+	if err == nil {
+		r.cached.note(cachedEntry{toDir, anyIno}, to, r.o.EntryTimeout)
 		r.inval.negative.drop(toDir, to)
 		r.inval.renames.add(entry{ino(h), from}, entry{toDir, to})
 		if flags&vfs.RenameExchange != 0 {
+			r.cached.note(cachedEntry{ino(h), anyIno}, from, r.o.EntryTimeout)
 			r.inval.renames.add(entry{toDir, to}, entry{ino(h), from})
 		}
 	}

@@ -24,6 +24,8 @@ type kernel interface {
 	StoreNotify(node uint64, off int64, data []byte) fuse.Status
 	// EntryNotify invalidates a positive or negative entry.
 	EntryNotify(parent uint64, name string) fuse.Status
+	// ExpireNotify has an entry looked up again, and returns fuse.ENOSYS before Linux 6.2.
+	ExpireNotify(parent uint64, name string) fuse.Status
 	// DeleteNotify reports that a directory was removed. It also works if the directory is in use.
 	DeleteNotify(parent, child uint64, name string) fuse.Status
 	// EpochNotify invalidates all entries. Before Linux 6.16 it fails, and stale entries last until their timeout.
@@ -73,6 +75,7 @@ type invalidations struct {
 	rebound map[entry]bool // the names that now refer to another file: see renameLog
 	doors   []string       // the doors that changed an inode that the kernel may have cached
 	all     bool           // changes were lost, so everything must be invalidated (K3)
+	first   func()         // sends further invalidations; may be nil
 }
 
 func newInvalidations() invalidations {
@@ -82,7 +85,7 @@ func newInvalidations() invalidations {
 func (d *invalidations) size() int { return len(d.inodes) + len(d.names) }
 
 // due reports whether there is something to send.
-func (d *invalidations) due() bool { return d.size() > 0 || d.all }
+func (d *invalidations) due() bool { return d.size() > 0 || d.all || d.first != nil }
 
 func (d *invalidations) inode(i fsapi.Ino, s span) {
 	if i != 0 {
@@ -221,6 +224,16 @@ func (v *invalidator) changed(c fsapi.Change) {
 	v.kick()
 }
 
+// schedule makes send part of the next batch, so that locks wait for it.
+func (v *invalidator) schedule(send func()) {
+	v.mu.Lock()
+	v.pending.first = send
+	v.waiting.Store(true)
+	v.sawChange.Store(true)
+	v.mu.Unlock()
+	v.kick()
+}
+
 // kick wakes the goroutine.
 func (v *invalidator) kick() { chans.Wake(v.wake) }
 
@@ -264,6 +277,9 @@ func (v *invalidator) deliver() (repeat bool) {
 	v.busy = true
 	v.mu.Unlock()
 
+	if v.sending.first != nil {
+		v.sending.first()
+	}
 	if v.sending.all {
 		v.k.EpochNotify()
 		for _, i := range v.open() { // the others are checked when they are opened
@@ -335,6 +351,16 @@ func (v *invalidator) sendName(e entry, removedDir fsapi.Ino) {
 	if _, again := v.pending.names[e]; found && !again {
 		delete(v.repeat.names, e)
 	}
+}
+
+// expireName has the kernel look one entry up again.
+func (v *invalidator) expireName(e entry) fuse.Status {
+	v.beginKernelCall(e.dir)
+	st := v.k.ExpireNotify(uint64(e.dir), e.name)
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.since, v.locking = time.Time{}, 0
+	return st
 }
 
 // awaitInode waits up to openWait until no invalidation of ino is outstanding, and reports whether none is (K2).

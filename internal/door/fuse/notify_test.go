@@ -47,6 +47,9 @@ func (l *listener) EntryNotify(parent uint64, name string) fuse.Status {
 func (l *listener) DeleteNotify(parent, child uint64, name string) fuse.Status {
 	return l.hear("delete %d %d %s", parent, child, name)
 }
+func (l *listener) ExpireNotify(parent uint64, name string) fuse.Status {
+	return l.hear("expire %d/%s", parent, name)
+}
 func (l *listener) EpochNotify() fuse.Status { return l.hear("forget names") }
 
 // take is what was heard, sorted.

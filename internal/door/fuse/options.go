@@ -70,6 +70,8 @@ type Options struct {
 	AwaitPages func() bool
 	// Losses gets the cached pages that FS refuses. If it is nil, only the kernel reports them.
 	Losses LossRecord
+	// Restart lets the mount outlive this process. It has no effect with PlainCache.
+	Restart Restart
 	// SyncHooked means that HookSync serves sync(2). The mount then does not ask for FUSE_SYNCFS: it can have no request
 	// timeout, so a stopped process would block sync(2) until it continues.
 	SyncHooked bool
@@ -112,8 +114,14 @@ func (o *Options) setDefaults() error {
 	o.MaxWrite = cmp.Or(o.MaxWrite, min(1<<20, 1<<(bits.Len64(uint64(o.inflight()/64))-1)))
 	o.ReadAhead = cmp.Or(o.ReadAhead, 8<<20)
 	o.Log = cmp.Or(o.Log, slog.Default())
+	if o.PlainCache > 0 { // the kernel would go on reading copies that nobody keeps current
+		o.Restart.Timeout = 0
+	}
 	return nil
 }
 
 // inflight bounds the bytes of requests being read or served.
 func (o *Options) inflight() int64 { return int64(cmp.Or(o.Scale, 1).Buffer(256<<20, 16<<20)) }
+
+// writeLogBytes is the size of the log of unsynced writes.
+func (o *Options) writeLogBytes() int { return int(cmp.Or(min(o.Scale, 1), 1).Buffer(32<<20, 4<<20)) }

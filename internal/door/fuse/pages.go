@@ -73,7 +73,7 @@ func (p *pageWriter) candidates() (inos []fsapi.Ino) {
 
 // writeBack returns when the pages that were dirty at the call have been passed to the FS. It fails only if ctx ends.
 func (p *pageWriter) writeBack(ctx context.Context) error {
-	if len(p.candidates()) == 0 {
+	if len(p.candidates()) == 0 || p.r.conn.Suspended() {
 		return nil
 	}
 	select {
@@ -148,7 +148,7 @@ func (p *pageWriter) unlessStalled(ctx context.Context, period time.Duration, st
 
 // mountPoint returns a directory at which the mount or a bind mount of it is visible, or "".
 func (p *pageWriter) mountPoint() string {
-	table, dev := mountinfo.Table("self"), "0:"+p.r.connection()
+	table, dev := mountinfo.Table("self"), formatDevice(p.r.state.Dev)
 	for _, m := range table {
 		if m.Dev != dev {
 			continue
@@ -221,11 +221,6 @@ func (p *pageWriter) invalidate(ctx context.Context, inos []fsapi.Ino) {
 	if len(inos) == 0 || p.closed || ctx.Err() != nil {
 		return
 	}
-	if stop, err := startWatchdog(p.r.connection()); err == nil {
-		defer stop()
-	} else { // the data matters more than the risk of a kill just now
-		p.r.log.Debug("writing pages back without a watchdog", "err", err)
-	}
 	for _, i := range inos {
 		if ctx.Err() != nil {
 			return
@@ -270,7 +265,7 @@ func (p *pageWriter) lookupAlias(cancel <-chan struct{}, h *fuse.InHeader, name 
 	if err != nil {
 		return errno(err)
 	}
-	p.r.fillEntry(out, &a, ino(h))
+	p.r.fillEntry(out, &a, ino(h), name)
 	out.SetEntryTimeout(0)
 	return fuse.OK
 }

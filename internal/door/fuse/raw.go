@@ -4,6 +4,7 @@ package fuse
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"sync"
@@ -12,7 +13,9 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/fuse/mountstate"
 	"github.com/strakefs/strake/internal/door/fuse/plain"
+	"github.com/strakefs/strake/internal/transport/fuseconn"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -30,13 +33,22 @@ type raw struct {
 	folded   *foldedNames
 	plain    *plain.Cache // nil if passthrough is disabled
 	versions cachedVersions
-	aborted  chan struct{} // closed by Server.abort, which cancels even uninterruptible calls
+	conn     *fuseconn.Conn
+
+	// These let the next process continue the mount. Only handles and locks are recorded unless restartable is set.
+	state       *mountstate.State
+	restartable bool
+	held        heldLocks
+	names       nameLog
+	unsynced    unsyncedFiles
+	cached      kernelCache
+
+	aborted chan struct{} // closed by Server.abort, which cancels even uninterruptible calls
 	// directMmap is whether the kernel maps files opened for direct I/O
 	// (FUSE_DIRECT_IO_ALLOW_MMAP); set before the first request is served.
 	directMmap bool
-	writeback  bool          // whether the kernel buffers dirty pages; set before the first request
-	dev        atomic.Uint64 // st_dev of the mount; 0: not known yet
-	caches     *vfs.Caches   // of all mounts of the volume in this process; nil: not known
+	writeback  bool        // whether the kernel buffers dirty pages; set before the first request
+	caches     *vfs.Caches // of all mounts of the volume in this process; nil: not known
 
 	changes atomic.Uint64 // counts the changes through this mount, after each is made
 	synced  atomic.Uint64 // a value of changes that a Syncfs has covered
@@ -62,8 +74,8 @@ func (r *raw) Init(*fuse.Server) {}
 // OnUnmount implements fuse.RawFileSystem. It closes the handles that the kernel did not release because the
 // connection was aborted.
 func (r *raw) OnUnmount() {
-	r.files.each(func(fh uint64, _ *fileHandle) { r.closeFile(fh) })
-	r.dirs.each(func(fh uint64, _ *dirHandle) { r.closeDir(fh) })
+	r.files.each(func(_ uint64, f *fileHandle) { r.closeFile(f.number) })
+	r.dirs.each(func(_ uint64, d *dirHandle) { r.closeDir(d.number) })
 }
 
 // openInodes returns the inodes of the open files, without duplicates.
@@ -100,7 +112,7 @@ func (r *raw) status(op string, h *fuse.InHeader, err error) fuse.Status {
 		return fuse.OK
 	}
 	st := errno(err)
-	if st == fuse.EIO {
+	if st == fuse.EIO && !errors.Is(err, errWritesLost) && !errors.Is(err, errLocksLost) { // Resume has logged those
 		r.log.Error("request failed", "op", op, "inode", h.NodeId, "caller", caller(h), "err", err)
 	}
 	return st

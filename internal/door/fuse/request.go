@@ -165,9 +165,12 @@ func signalSet(hex string) uint64 {
 // A successful exit must wait, because of 'program >file && rm source'.
 func abandonsClose(pid uint32) bool {
 	const endRequests uint64 = 1<<(syscall.SIGINT-1) | 1<<(syscall.SIGTERM-1)
-	if status, _ := statusOf(pid); deliverableSignals(status)&endRequests != 0 {
-		return true
-	}
+	status, _ := statusOf(pid)
+	return deliverableSignals(status)&endRequests != 0 || exitsWithFailure(pid)
+}
+
+// exitsWithFailure reports whether a thread has begun to exit by a signal, or with a code other than 0.
+func exitsWithFailure(pid uint32) bool {
 	const flagsField, exitCodeField, firstField, pfExiting = 9, 52, 3, 4 // proc_pid_stat(5)
 	stat := procFile(pid, "stat")
 	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])

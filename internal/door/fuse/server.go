@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -18,11 +19,14 @@ import (
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/mountinfo"
+	"github.com/strakefs/strake/internal/door/fuse/keeper"
+	"github.com/strakefs/strake/internal/door/fuse/mountstate"
 	"github.com/strakefs/strake/internal/transport/fuseconn"
 )
 
 // connOptions returns the options of the connection to the kernel.
-func (o *Options) connOptions() fuseconn.Options {
+func (s *Server) connOptions() fuseconn.Options {
+	o := &s.r.o
 	return fuseconn.Options{
 		Capabilities: o.capabilities(),
 		MaxWrite:     o.MaxWrite, MaxReadAhead: o.MaxWrite, MaxBackground: 64, MaxMemory: o.inflight(),
@@ -30,7 +34,7 @@ func (o *Options) connOptions() fuseconn.Options {
 			o.Log.Error("a request panicked: this is a defect", "panic", v, "stack", stack())
 			return fuse.EIO
 		},
-		Log: o.Log, Trace: o.Trace,
+		OnReply: s.r.state.Requests.End, Log: o.Log, Trace: o.Trace,
 	}
 }
 
@@ -65,20 +69,24 @@ func (o *Options) capabilities() uint64 {
 
 // Server is a mounted volume. Safe for concurrent use.
 type Server struct {
-	r       *raw
-	kernel  *fuseconn.Conn
-	conn    string // the connection's name in fusectl; "" where not known
-	at      string // Dir without symlinks, as the kernel's table of mounts has it
-	hides   bool   // Dir was not empty
-	unwatch func() // ends the watch
-	served  chan struct{}
+	r        *raw
+	kernel   *fuseconn.Conn
+	kept     *keeper.Connection // nil if the connection could not be shared
+	at       string             // Dir without symlinks, as the kernel's table of mounts has it
+	hides    bool               // Dir was not empty
+	outdated bool
+	unwatch  func() // ends the watch
+	leave    func() // ends the wait of other doors for this mount
+	served   chan struct{}
 
-	unmount   sync.Mutex // serializes Unmount
+	unmount   sync.Mutex // serializes Start, Park and Unmount
+	started   bool       // guarded by unmount
 	gone      bool       // guarded by unmount
+	parked    bool       // guarded by unmount
 	abortOnce sync.Once
 }
 
-// Mount mounts o.FS on o.Dir, and serves it until Unmount is called or the directory is unmounted externally.
+// Mount mounts o.FS on o.Dir, and serves it until Unmount or Park is called, or the directory is unmounted externally.
 // It first removes a mount that a dead server has left there. It returns fsapi.Busy if a live Strake mount is
 // there.
 func Mount(o Options) (*Server, error) {
@@ -91,25 +99,35 @@ func Mount(o Options) (*Server, error) {
 	if err := Prepare(o.Dir); err != nil {
 		return nil, err
 	}
-	r := &raw{o: o, fs: o.FS, log: o.Log, creds: creds{door: fsapi.ParseDoor(o.Door)}, aborted: make(chan struct{})}
-	s := &Server{r: r, served: make(chan struct{})}
-	r.pages.r, r.pages.running = r, make(chan struct{}, 1)
-	r.folded = &foldedNames{fs: o.FS, max: maxFolded}
-	s.at, s.hides = inspectMountPoint(o.Dir)
+	state, err := mountstate.New(o.writeLogBytes())
+	if err != nil {
+		return nil, fsapi.Wrap(fsapi.IO, err, "mounting on "+o.Dir)
+	}
+	s := newServer(o, state)
+	s.hides = hasFiles(s.at)
 	if err := s.mount(); err != nil {
+		state.Close()
 		return nil, err
 	}
-	unwatch, leave := o.FS.Watch(r.inval.changed), r.joinCaches()
-	s.unwatch = func() { leave(); unwatch() }
-	go r.inval.run()
-	go func() {
-		defer close(s.served)
-		s.kernel.Serve()
-	}()
+	s.watch()
+	s.Start()
 	if err := s.finishSetup(); err != nil {
 		return nil, errors.Join(err, s.Unmount(context.Background()))
 	}
 	return s, nil
+}
+
+func newServer(o Options, state *mountstate.State) *Server {
+	r := &raw{
+		o: o, fs: o.FS, log: o.Log, creds: creds{door: fsapi.ParseDoor(o.Door)}, aborted: make(chan struct{}),
+		state: state, restartable: o.Restart.Timeout > 0, writeLocked: map[fsapi.Ino]int{},
+	}
+	r.pages.r, r.pages.running = r, make(chan struct{}, 1)
+	r.folded = &foldedNames{fs: o.FS, max: maxFolded}
+	r.held.r, r.held.owners, r.names.r = r, map[lockHolder][]*mountstate.Slot[mountstate.Lock]{}, r
+	r.unsynced.init(r)
+	r.cached.init(r)
+	return &Server{r: r, at: mountinfo.Resolve(mountinfo.Table("self"), o.Dir), served: make(chan struct{})}
 }
 
 // mount creates the mount and performs the FUSE_INIT handshake.
@@ -119,23 +137,66 @@ func (s *Server) mount() error {
 	if err != nil {
 		return err
 	}
-	s.kernel, err = fuseconn.Open(fd, s.r, o.connOptions())
+	s.kernel, err = fuseconn.Open(fd, s.r, s.connOptions())
 	if err != nil {
 		return fsapi.Wrap(fsapi.IO, errors.Join(err, detachStale(o.Dir)), "mounting on "+o.Dir)
 	}
-	s.r.inval = newInvalidator(s.kernel, o.Door)
-	s.r.inval.k = filteredKernel{s.kernel, s.r.inval.history}
-	s.r.inval.open = s.r.openInodes
-	s.r.writeLocked = map[fsapi.Ino]int{}
-	s.r.writeback = s.kernel.Capabilities()&fuse.CAP_WRITEBACK_CACHE != 0
-	s.r.directMmap = s.kernel.Capabilities()&fuse.CAP_DIRECT_IO_ALLOW_MMAP != 0
-	if err := s.openPlain(); err != nil {
+	s.attachKernel()
+	if err = s.openPlain(); err == nil {
+		err = s.startKeeper()
+	}
+	if err != nil {
 		return errors.Join(err, detachStale(o.Dir), s.kernel.Close())
 	}
 	return nil
 }
 
-// finishSetup probes the mount, learns its device number and sets its read-ahead. Requests must already be served.
+// attachKernel sets up what depends on the connection.
+func (s *Server) attachKernel() {
+	r := s.r
+	r.conn, r.inval = s.kernel, newInvalidator(s.kernel, r.o.Door)
+	r.inval.k = filteredKernel{s.kernel, r.inval.history}
+	r.inval.open = r.openInodes
+	r.inval.history.inodes = (*keySet)(&r.state.Inodes)
+	r.inval.history.noteInode(fsapi.RootIno)
+	r.writeback = s.kernel.Capabilities()&fuse.CAP_WRITEBACK_CACHE != 0
+	r.directMmap = s.kernel.Capabilities()&fuse.CAP_DIRECT_IO_ALLOW_MMAP != 0
+}
+
+// watch begins to follow the changes of other doors.
+func (s *Server) watch() {
+	r := s.r
+	s.leave = func() {}
+	s.unwatch = sync.OnceFunc(r.fs.Watch(func(c fsapi.Change) {
+		r.unsynced.changed(&c)
+		r.inval.changed(c)
+	}))
+}
+
+// Start begins to serve a resumed mount. Further calls do nothing.
+func (s *Server) Start() {
+	s.unmount.Lock()
+	defer s.unmount.Unlock()
+	s.startLocked()
+}
+
+// startLocked is Start. REQUIRES s.unmount.
+func (s *Server) startLocked() {
+	if s.started || s.gone {
+		return
+	}
+	s.started, s.leave = true, s.r.joinCaches()
+	s.r.state.Deadline.Store(0)
+	go s.r.inval.run()
+	go func() {
+		defer close(s.served)
+		if s.kernel.Serve(); !s.kernel.Suspended() && s.kept != nil {
+			s.kept.Close()
+		}
+	}()
+}
+
+// finishSetup probes the mount and sets its read-ahead. Requests must already be served.
 func (s *Server) finishSetup() error {
 	if err := fuseconn.Probe(s.r.o.Dir); err != nil {
 		return fsapi.Wrap(fsapi.IO, err, "first request to "+s.r.o.Dir)
@@ -144,16 +205,14 @@ func (s *Server) finishSetup() error {
 	if err := unix.Stat(s.r.o.Dir, &st); err != nil {
 		return fsapi.Wrap(fsapi.IO, err, "first request to "+s.r.o.Dir)
 	}
-	s.r.dev.Store(st.Dev)
-	s.conn = s.r.connection()
 	if err := setReadAhead(st.Dev, s.r.o.ReadAhead); err != nil {
 		s.r.log.Debug("read-ahead stays at the kernel's default", "dir", s.r.o.Dir, "err", err)
 	}
 	return nil
 }
 
-// connection returns the mount's name in fusectl, which is its minor device number.
-func (r *raw) connection() string { return strconv.FormatUint(uint64(unix.Minor(r.dev.Load())), 10) }
+// connectionName returns a mount's name in fusectl, which is its minor device number.
+func connectionName(dev uint64) string { return strconv.FormatUint(uint64(unix.Minor(dev)), 10) }
 
 // setReadAhead sets the kernel's read-ahead for a device to n bytes (Documentation/ABI/testing/sysfs-class-bdi).
 func setReadAhead(dev uint64, n int64) error {
@@ -177,7 +236,7 @@ func (s *Server) Attached() bool {
 		return false
 	}
 	m, ok := mountinfo.At(mountinfo.Table("self"), s.at)
-	return ok && (s.conn == "" || m.Dev == "0:"+s.conn)
+	return ok && m.Dev == s.device()
 }
 
 // Done returns a channel that is closed when the mount has ended.
@@ -230,6 +289,9 @@ func (s *Server) Unmount(ctx context.Context) error {
 	if s.gone {
 		return nil
 	}
+	if s.startLocked(); s.kept != nil {
+		s.kept.Doom()
+	}
 	// A supervisor may kill this process while it waits for programs. If this fails, the pages get another chance below.
 	_ = s.r.pages.untilStalled(ctx, stallTimeout, s.r.pages.writeBack)
 	ended := s.detach(ctx)
@@ -244,7 +306,10 @@ func (s *Server) Unmount(ctx context.Context) error {
 		}
 	}
 	s.r.pages.close()
+	s.leave()
 	s.unwatch()
+	s.r.unsynced.stopPolling()
+	s.r.unsynced.forgetAll()
 	s.r.folded.close()
 	if s.r.plain != nil {
 		s.r.plain.Close()
@@ -288,11 +353,8 @@ func (s *Server) abort() error {
 			err = fusermount("-u", "-z", dir)
 		}
 	}
-	if s.conn != "" {
-		// A detached mount is out of reach of umount2(2), as is that of another mount
-		// namespace.
-		err = errors.Join(err, abortConnection(s.conn))
-	}
+	// A detached mount is out of reach of umount2(2), as is that of another mount namespace.
+	err = errors.Join(err, abortDevice(s.r.state.Dev))
 	select {
 	case <-s.served:
 		return nil
@@ -349,9 +411,17 @@ func unmountOnce(dir string) error {
 	return err
 }
 
-// Prepare does the first steps of Mount: it removes dead mounts from dir, and creates dir if it is missing. It
+// Prepare does the first steps of Mount: it removes dead and parked mounts from dir, and creates dir if it is missing. It
 // returns fsapi.Busy if a live Strake mount is there.
 func Prepare(dir string) error {
+	if m, ok := mountAt(dir); ok {
+		switch p, err := FindParked(m.Dev, slog.Default()); {
+		case err == nil:
+			p.Abandon()
+		case errors.Is(err, fsapi.Busy):
+			return errMounted(dir)
+		}
+	}
 	if dead(dir) {
 		if err := detachStale(dir); err != nil {
 			return fsapi.Wrap(fsapi.Busy, err, "unmounting what a dead server left on "+dir)
@@ -367,10 +437,15 @@ func Prepare(dir string) error {
 		return fsapi.Wrap(fsapi.IO, err, "mount point "+dir)
 	case st.Mode&unix.S_IFMT != unix.S_IFDIR:
 		return fsapi.Errorf(fsapi.NotDir, "mount point %s is not a directory", dir)
-	case mounted(dir):
-		return fsapi.Errorf(fsapi.Busy, "a Strake volume is mounted on %s already: unmount it, or choose another directory", dir)
+	}
+	if _, ok := mountAt(dir); ok {
+		return errMounted(dir)
 	}
 	return nil
+}
+
+func errMounted(dir string) error {
+	return fsapi.Errorf(fsapi.Busy, "a Strake volume is mounted on %s already: unmount it, or choose another directory", dir)
 }
 
 // dead reports whether dir is a FUSE mount whose server is gone. It uses statfs, because the kernel may still
@@ -389,26 +464,20 @@ func detachStale(dir string) error {
 	return fusermount("-u", "-z", dir)
 }
 
-// mounted reports whether a live Strake mount is on dir.
-func mounted(dir string) bool {
-	if at, err := filepath.EvalSymlinks(dir); err == nil {
-		dir = at
-	}
-	m, ok := mountinfo.At(mountinfo.Table("self"), dir)
-	return ok && m.Type == "fuse.strake"
+// mountAt returns the Strake mount on dir, without calling into it.
+func mountAt(dir string) (mountinfo.Mount, bool) {
+	table := mountinfo.Table("self")
+	dir, _ = filepath.Abs(dir) // without a working directory nothing is found
+	m, ok := mountinfo.At(table, mountinfo.Resolve(table, dir))
+	return m, ok && m.Strake()
 }
 
-// inspectMountPoint resolves the symlinks in dir, and reports whether the directory contains files.
-func inspectMountPoint(dir string) (at string, files bool) {
-	at, err := filepath.EvalSymlinks(dir)
+func hasFiles(dir string) bool {
+	d, err := os.Open(dir)
 	if err != nil {
-		at = dir
-	}
-	d, err := os.Open(at)
-	if err != nil {
-		return at, false
+		return false
 	}
 	defer func() { _ = d.Close() }()
 	names, _ := d.Readdirnames(1)
-	return at, len(names) > 0
+	return len(names) > 0
 }

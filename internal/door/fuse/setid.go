@@ -89,7 +89,7 @@ func (r *raw) dropSetID(h *fuse.InHeader, c *fsapi.Cred, a *fsapi.Attr) error {
 	if mode == a.Mode {
 		return nil
 	}
-	now, err := r.fs.Setattr(r.uninterruptible(h), c, a.Ino, vfs.SetAttr{Mode: &mode})
+	now, err := r.setattr(r.uninterruptible(h), h, c, a.Ino, vfs.SetAttr{Mode: &mode})
 	switch {
 	case err == nil:
 		*a = now

@@ -171,6 +171,7 @@ type selfTruncate struct {
 // resize sets the kernel's size of a file to the volume's, on a mount with Options.Writeback. A file without a name cannot
 // be reached, and keeps its size.
 func (r *raw) resize(f *fileHandle) error {
+	defer r.conn.WaitsForRequests()()
 	fd, err := r.openOwn(f)
 	if fd < 0 {
 		return err
@@ -211,7 +212,7 @@ func (r *raw) openOwn(f *fileHandle) (fd int, err error) {
 		}
 		// Any other file that the path leads to would really be truncated.
 		st, serr := cachedStat(fd)
-		if serr == nil && unix.Mkdev(st.Dev_major, st.Dev_minor) == r.dev.Load() && st.Ino == a.Serial() {
+		if serr == nil && unix.Mkdev(st.Dev_major, st.Dev_minor) == r.state.Dev && st.Ino == a.Serial() {
 			return fd, nil
 		}
 		err = errors.Join(fmt.Errorf("%s is another file", path), serr, unix.Close(fd))

@@ -71,7 +71,7 @@ func (r *raw) ListXAttr(cancel <-chan struct{}, h *fuse.InHeader, dest []byte) (
 func (r *raw) SetXAttr(_ <-chan struct{}, in *fuse.SetXAttrIn, name string, value []byte) fuse.Status {
 	h := &in.InHeader
 	c := r.creds.of(h)
-	err := r.fs.Setxattr(r.uninterruptible(&in.InHeader), c, ino(h), name, value, vfs.XattrFlags(in.Flags))
+	_, err := r.execute(r.uninterruptible(h), h, &change{changeHead{Kind: changeSetxattr, Ino: ino(h), Flags: in.Flags}, name, string(value)})
 	if err == nil && in.SetXAttrFlags&fuse.SETXATTR_ACL_KILL_SGID != 0 {
 		err = r.killSetgid(h, c)
 	}
@@ -86,11 +86,12 @@ func (r *raw) killSetgid(h *fuse.InHeader, c *fsapi.Cred) error {
 		return err
 	}
 	mode := a.Mode &^ fsapi.ModeSetgid
-	_, err = r.fs.Setattr(r.uninterruptible(h), c, ino(h), vfs.SetAttr{Mode: &mode})
+	_, err = r.setattr(r.uninterruptible(h), h, c, ino(h), vfs.SetAttr{Mode: &mode})
 	return err
 }
 
 // RemoveXAttr implements fuse.RawFileSystem.
 func (r *raw) RemoveXAttr(_ <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
-	return r.publishStatus("removexattr", h, 0, r.fs.Removexattr(r.uninterruptible(h), r.creds.of(h), ino(h), name))
+	_, err := r.execute(r.uninterruptible(h), h, &change{changeHead{Kind: changeRemovexattr, Ino: ino(h)}, name, ""})
+	return r.publishStatus("removexattr", h, 0, err)
 }

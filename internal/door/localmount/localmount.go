@@ -33,6 +33,7 @@ type Spool interface {
 
 // Server is a mounted FS. Its methods behave like those of fuse.Server. It is safe for concurrent use.
 type Server interface {
+	Restartable
 	// Hides reports whether the directory held files before.
 	Hides() bool
 	// Attached reports whether the FS can be reached at the directory.
@@ -65,6 +66,6 @@ func Mount(o Options) (Server, error) {
 	return process.add(s, &o), nil
 }
 
-// Prepare removes a mount that a dead process has left on dir, and creates dir if it is missing. It returns
+// Prepare removes a dead or parked mount from dir, and creates dir if it is missing. It returns
 // fsapi.Busy if a live process has mounted a volume there.
 func Prepare(dir string) error { return prepare(dir) }

@@ -45,6 +45,7 @@ const (
 
 // nfsMount is a mount of a privateDoor.
 type nfsMount struct {
+	notRestartable
 	kernel kernel
 	fs     vfs.FS
 	door   *privateDoor

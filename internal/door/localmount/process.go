@@ -10,6 +10,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/fuse/keeper"
 )
 
 // process has the mounts of this process.
@@ -48,6 +49,15 @@ func (m *registered) Unmount(ctx context.Context) error {
 		process.remove(m)
 	}
 	return err
+}
+
+// Park implements Server.
+func (m *registered) Park(ctx context.Context, stop keeper.Stop) bool {
+	parked := m.Server.Park(ctx, stop)
+	if parked {
+		process.remove(m)
+	}
+	return parked
 }
 
 // each calls step for all mounts at once, so that one mount's outage does not keep the others from being saved.

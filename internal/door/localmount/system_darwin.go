@@ -1,8 +1,17 @@
 package localmount
 
-import "github.com/strakefs/strake/internal/vfs/remote"
+import (
+	"log/slog"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs/remote"
+)
 
 func mount(o *Options) (Server, error) { return mountNFS(o, macKernel{}) }
+
+func findParked(string, *slog.Logger) (Parked, error) {
+	return nil, fsapi.Errorf(fsapi.NotExist, "on macOS a mount ends with its process")
+}
 
 func prepare(dir string) error { return (&nfsMount{kernel: macKernel{}}).prepare(dir) }
 

@@ -19,6 +19,26 @@ func mount(o *Options) (Server, error) {
 	return s, nil
 }
 
+func findParked(id string, log *slog.Logger) (Parked, error) {
+	p, err := fuse.FindParked(id, log)
+	if err != nil {
+		return nil, err
+	}
+	return parkedFUSE{p}, nil
+}
+
+type parkedFUSE struct{ *fuse.Parked }
+
+// Resume implements Parked.
+func (p parkedFUSE) Resume(ctx context.Context, o Options) (Server, error) {
+	o.SyncHooked = hook.install(cmp.Or(o.Log, slog.Default()))
+	s, err := p.Parked.Resume(ctx, o.Options)
+	if err != nil {
+		return nil, err
+	}
+	return process.add(s, &o), nil
+}
+
 func prepare(dir string) error { return fuse.Prepare(dir) }
 
 // hook is the sync hook of this process.

@@ -1,5 +1,5 @@
 // Package mounts is the table of a server's own mounts: it mounts and unmounts volumes on
-// request, and notices mounts that were taken down from outside.
+// request, continues those of the last process, and notices mounts that were taken down from outside.
 //
 // It must not know how volumes are stored or found.
 package mounts
@@ -26,48 +26,64 @@ import (
 	"github.com/strakefs/strake/internal/core/mountinfo"
 	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/door/fuse"
+	"github.com/strakefs/strake/internal/door/fuse/keeper"
+	"github.com/strakefs/strake/internal/door/fuse/mounttab"
 	"github.com/strakefs/strake/internal/door/localmount"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Options of New. All but FollowTimeout, Failover and SkipConfigured are required.
+// Options of New. All but FollowTimeout and Failover are required.
 type Options struct {
 	Config  *config.Config
 	DataDir string
+	Records mounttab.Records
 	Log     *slog.Logger
-	// Volume opens a volume by name, "" being the default one, and returns its real name.
-	Volume func(name string) (vfs.FS, string, error)
-	// Losses returns the record of a volume that Volume has opened.
-	Losses func(name string) (fuse.LossRecord, error)
+	// Volume opens a volume by name, "" being the default one. It does not wait for anything.
+	Volume func(name string) (Volume, error)
+	// AwaitVolume returns when programs may use a volume.
+	AwaitVolume func(name string) error
+	// Store is the store's id, and Start is fuse.Restart.Start.
+	Store string
+	Start uint64
 	// Watched is fuse.Options.Watched.
 	Watched func() bool
-	// Restarting reports whether the server stops only to start again.
-	Restarting func() bool
+	// Stop returns the kind of stop that is under way.
+	Stop func() keeper.Stop
 	// FollowTimeout, if not 0, makes mounts read-only and bounds the kernel's caches: another
 	// server writes the store.
 	FollowTimeout time.Duration
 	// Failover means that the leader can change. All mounts are then refused, because they would end with that
 	// change.
 	Failover bool
-	// SkipConfigured leaves the mount of the configuration to the caller.
-	SkipConfigured bool
+	// SkipConfigured reports whether the mount of the configuration is left to the caller.
+	SkipConfigured func() bool
 }
 
-// Request describes a mount to make.
-type Request struct {
-	Volume     string // "" is the default one
-	Dir        string // created if missing
-	AllowOther bool
-	Options    string // in the syntax of mount(8)
+// Volume is a volume as its mounts need it.
+type Volume struct {
+	Name    string
+	FS      vfs.FS
+	Backend Backend
+}
+
+// Backend is a volume below any decorators. local.FS implements and documents it.
+type Backend interface {
+	fuse.LossRecord
+	fuse.Backend
+	YieldLocks(isDoor func(string) bool, grace time.Duration) (release func())
 }
 
 // Mount is one mount of this process.
 type Mount struct {
-	Dir    string // absolute
-	Volume string
-	server localmount.Server
-	req    Request
-	losses *mountLosses
+	Dir      string // absolute
+	Volume   string
+	server   localmount.Server
+	backend  Backend
+	door     string
+	timeout  time.Duration // fuse.Restart.Timeout
+	losses   *mountLosses
+	record   mounttab.Record
+	restored bool // the start has brought it back, and nobody has asked for it since
 }
 
 // mountLosses is a volume's record as one mount sees it. The losses of other clients must not fail the sync and the
@@ -97,41 +113,16 @@ type Table struct {
 	mu   sync.Mutex
 	open map[string]Mount // by directory; guarded by mu
 	// detached holds the mounts that were unmounted lazily and may still serve open files; guarded by mu.
-	detached    []Mount
-	made        int // number of mounts ever made; guarded by mu
-	interrupted []Request
-	stopping    atomic.Bool // Shutdown was called; a stop waits for storage without limit (D33)
+	detached []Mount
+	made     int                // number of mounts ever made; guarded by mu
+	missing  []mounttab.Request // those that Open must mount again
+	failed   map[string]error   // why some of them are not mounted, by directory; guarded by mu
+	ended    mounttab.Ended
+	stopping atomic.Bool // Shutdown was called; a stop waits for storage without limit (D33)
 }
 
 // New makes an empty table.
-func New(o Options) *Table { return &Table{o: o, open: map[string]Mount{}} }
-
-// Open makes the configured mount, and those that a restart interrupted.
-func (m *Table) Open(interrupted []Request) error {
-	if m.o.Failover { // the node mounts it, as a client
-		return nil
-	}
-	c := &m.o.Config.Fuse
-	configured := Request{c.Volume, c.Mount, c.AllowOther, c.Options}
-	if c.Mount != "" && !m.o.SkipConfigured {
-		if _, err := m.Mount(configured); err != nil {
-			return err
-		}
-	}
-	for _, req := range interrupted {
-		if req == configured {
-			continue
-		}
-		if _, err := m.Mount(req); err != nil {
-			m.o.Log.Error("a mount did not come back after the restart: run 'strake mount' again", "dir", req.Dir, "err", err)
-		}
-	}
-	return nil
-}
-
-// Interrupted returns the mounts that Shutdown took down for a restart. Programs would write to
-// the bare directories if they did not come back. Call it only after Shutdown has returned.
-func (m *Table) Interrupted() []Request { return m.interrupted }
+func New(o Options) *Table { return &Table{o: o, open: map[string]Mount{}, failed: map[string]error{}} }
 
 // Announce prints where the mounts are.
 func (m *Table) Announce(p *banner.Printer) {
@@ -144,81 +135,116 @@ func (m *Table) Announce(p *banner.Printer) {
 }
 
 // Mount mounts a volume. It replaces the table's entry for the directory if that mount was unmounted
-// externally, by umount(8) or fusermount(1). It returns fsapi.Busy if the mount is still attached.
-func (m *Table) Mount(req Request) (Mount, error) {
+// externally, by umount(8) or fusermount(1). It returns fsapi.Busy if the mount is still attached, unless the start has
+// brought it back: scripts mount again after a restart.
+func (m *Table) Mount(req mounttab.Request) (Mount, error) { return m.mount(req, mounttab.Record{}) }
+
+// mount is Mount, and completes the record r.
+func (m *Table) mount(req mounttab.Request, r mounttab.Record) (o Mount, err error) {
 	if m.o.Failover {
-		return Mount{}, fsapi.Errorf(fsapi.NotSupported,
+		return o, fsapi.Errorf(fsapi.NotSupported,
 			"the leader of this cluster can change, and a mount must follow it: 'strake mount DIR' of this version makes one that does")
 	}
 	dir, err := filepath.Abs(req.Dir)
 	if err != nil {
-		return Mount{}, fsapi.Wrap(fsapi.Invalid, err, "find mount directory "+req.Dir)
+		return o, fsapi.Wrap(fsapi.Invalid, err, "find mount directory "+req.Dir)
 	}
-	fs, name, err := m.o.Volume(req.Volume)
-	if err != nil {
-		return Mount{}, err
+	req.Dir = dir
+	if err := m.o.AwaitVolume(req.Volume); err != nil {
+		return o, err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if o, ok := m.open[dir]; ok {
-		if o.server.Attached() {
-			if slices.Contains(strings.Split(req.Options, ","), "remount") {
-				return Mount{}, fsapi.Errorf(fsapi.NotSupported, "a mount that is there is changed without the helper: mount -i -o remount,ro %s (or rw)", dir)
-			}
-			return Mount{}, fsapi.Errorf(fsapi.Busy, "%s is mounted already", dir)
-		}
-		delete(m.open, dir)
-		m.detached = append(m.detached, o)
+	if o, done, err := m.vacateLocked(req); done || err != nil {
+		return o, err
 	}
 	m.sweepLocked()
-	if rel, err := filepath.Rel(m.o.DataDir, dir); err == nil && !strings.HasPrefix(rel, "..") {
-		return Mount{}, fsapi.Errorf(fsapi.Invalid, "mount directory %s lies inside the data directory: choose another", dir)
+	o, options, err := m.prepareLocked(req)
+	if err == nil {
+		o.server, err = localmount.Mount(options)
 	}
-	losses := &mountLosses{}
-	if losses.volume, err = m.o.Losses(name); err != nil {
+	if err != nil {
 		return Mount{}, err
 	}
-	c := &m.o.Config.Fuse
+	r.Request, r.ID = req, o.server.ID()
+	o.door, o.record = options.Door, r
+	m.save(&o)
+	m.made++
+	m.open[dir] = o
+	delete(m.failed, dir)
+	return o, nil
+}
+
+// vacateLocked makes way for a mount. done means that the mount o is there already. REQUIRES m.mu.
+func (m *Table) vacateLocked(req mounttab.Request) (o Mount, done bool, err error) {
+	o, ok := m.open[req.Dir]
+	switch {
+	case !ok:
+		return o, false, nil
+	case !o.server.Attached():
+	case slices.Contains(strings.Split(req.Options, ","), "remount"):
+		return o, false, fsapi.Errorf(fsapi.NotSupported, "a mount that is there is changed without the helper: mount -i -o remount,ro %s (or rw)", req.Dir)
+	case o.restored && o.record.Request == req:
+		o.restored = false
+		m.open[req.Dir] = o
+		return o, true, nil
+	case !o.restored || o.server.Free() != nil:
+		return o, false, fsapi.Errorf(fsapi.Busy, "%s is mounted already", req.Dir)
+	}
+	delete(m.open, req.Dir)
+	m.detached = append(m.detached, o)
+	return o, false, nil
+}
+
+// prepareLocked returns a mount without its server, and the options for that. req.Dir is absolute. REQUIRES m.mu.
+func (m *Table) prepareLocked(req mounttab.Request) (Mount, localmount.Options, error) {
+	var none localmount.Options
+	v, err := m.o.Volume(req.Volume)
+	if err != nil {
+		return Mount{}, none, err
+	}
+	if rel, err := filepath.Rel(m.o.DataDir, req.Dir); err == nil && !strings.HasPrefix(rel, "..") {
+		return Mount{}, none, fsapi.Errorf(fsapi.Invalid, "mount directory %s lies inside the data directory: choose another", req.Dir)
+	}
+	root, _ := v.Backend.Getattr(context.Background(), fsapi.RootIno) // without it a restart does not recognize the volume
+	c, losses := &m.o.Config.Fuse, &mountLosses{volume: v.Backend}
 	o := fuse.Options{
-		FS: fs, Dir: dir, Door: m.doorLocked(dir), AllowOther: req.AllowOther, Writeback: c.Writeback, AsyncDirect: c.AsyncDirect,
+		FS: v.FS, Dir: req.Dir, Door: m.doorLocked(req.Dir), AllowOther: req.AllowOther, Writeback: c.Writeback, AsyncDirect: c.AsyncDirect,
 		EntryTimeout: cmp.Or(c.EntryTimeout, -1), AttrTimeout: cmp.Or(c.AttrTimeout, -1), ReadAhead: int64(c.ReadAhead), Log: m.o.Log,
 		Watched: m.o.Watched, PlainDir: m.o.DataDir, Scale: m.o.Config.Scale(), AwaitPages: m.stopping.Load, Losses: losses,
+		Restart: fuse.Restart{Timeout: c.RestartTimeout, Volume: fuse.VolumeIdentity(m.o.Store, root.Btime, ""), Backend: v.Backend, Start: m.o.Start},
 	}
-	if name != m.o.Config.Volume.Name {
+	if v.Name != m.o.Config.Volume.Name {
 		// Programs distinguish file systems by their source, as Samba does for its file IDs.
-		o.Name = "strake/" + name
+		o.Name = "strake/" + v.Name
 	}
 	if err := o.Set(req.Options); err != nil {
-		return Mount{}, err
+		return Mount{}, none, err
 	}
 	if m.o.FollowTimeout != 0 {
 		o.ReadOnly, o.NegativeTimeout = true, m.o.FollowTimeout
 		o.EntryTimeout, o.AttrTimeout = min(o.EntryTimeout, m.o.FollowTimeout), min(o.AttrTimeout, m.o.FollowTimeout)
+		o.Restart.Start, o.Restart.LocksKept = 0, true // the starts are the writer's, and nobody here can write
 	}
-	srv, err := localmount.Mount(localmount.Options{Options: o, Volume: name})
-	if err != nil {
-		return Mount{}, err
-	}
-	m.made++
-	m.open[dir] = Mount{dir, name, srv, req, losses}
-	return m.open[dir], nil
+	return Mount{Dir: req.Dir, Volume: v.Name, backend: v.Backend, timeout: o.Restart.Timeout, losses: losses}, localmount.Options{Options: o, Volume: v.Name}, nil
 }
 
 // doorLocked returns the door name for a new mount at dir. It adds a number if a detached mount of that
 // directory is still in use, because door names must be unique. REQUIRES m.mu.
 func (m *Table) doorLocked(dir string) string {
-	for _, o := range m.detached {
-		if o.Dir == dir {
-			return fmt.Sprintf("fuse:%s#%d", dir, m.made)
-		}
+	if slices.ContainsFunc(m.detached, func(o Mount) bool { return o.Dir == dir }) {
+		return m.numberedDoorLocked(dir)
 	}
 	return "fuse:" + dir
 }
+
+func (m *Table) numberedDoorLocked(dir string) string { return fmt.Sprintf("fuse:%s#%d", dir, m.made) }
 
 // sweepLocked releases the detached mounts that have ended. REQUIRES m.mu.
 func (m *Table) sweepLocked() {
 	m.detached = slices.DeleteFunc(m.detached, func(o Mount) bool {
 		if chans.IsClosed(o.server.Done()) {
+			m.o.Records.Remove(&o.record)
 			return o.server.Unmount(context.Background()) == nil
 		}
 		return false
@@ -237,20 +263,22 @@ func (m *Table) umount(ctx context.Context, dir string, force bool) (Mount, erro
 		if err := o.server.Free(); err != nil {
 			return o, err
 		}
+		if o.record.HasBinds() { // containers go on using it
+			delete(m.open, dir)
+			m.detached = append(m.detached, o)
+			return o, nil
+		}
 	}
 	err := o.server.Unmount(ctx)
 	if err == nil || errors.Is(err, fsapi.Lost) && chans.IsClosed(o.server.Done()) {
 		delete(m.open, dir)
+		m.o.Records.Remove(&o.record)
 	}
 	return o, err
 }
 
 // Request returns the request that made the mount, with an absolute directory.
-func (o *Mount) Request() Request {
-	req := o.req
-	req.Dir = o.Dir
-	return req
-}
+func (o *Mount) Request() mounttab.Request { return o.record.Request }
 
 // Expire unmounts dir if it is idle, as fuse.Server.Expire does, and reports whether it did. It returns
 // fsapi.NotExist if dir is no longer mounted.
@@ -283,26 +311,6 @@ func (m *Table) Serving() []string {
 		dirs = append(dirs, o.Dir)
 	}
 	return dirs
-}
-
-// Shutdown unmounts everything. The caller must then flush the volumes.
-func (m *Table) Shutdown(ctx context.Context) error {
-	m.stopping.Store(true)
-	var errs []error
-	for _, o := range m.List() {
-		if m.o.Restarting() && o.server.Attached() {
-			m.interrupted = append(m.interrupted, o.req)
-		}
-		_, err := m.umount(ctx, o.Dir, true)
-		errs = append(errs, err)
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, o := range m.detached {
-		errs = append(errs, o.server.Unmount(ctx))
-	}
-	m.detached = nil
-	return errors.Join(errs...)
 }
 
 // List returns the mounts, ordered by directory.
@@ -352,7 +360,7 @@ func (m *Table) HandleMount(_ context.Context, req api.MountReq) (api.Mounted, e
 	if !filepath.IsAbs(req.Dir) {
 		return api.Mounted{}, fsapi.Errorf(fsapi.Invalid, "dir %q is not an absolute path", req.Dir)
 	}
-	o, err := m.Mount(Request{req.Volume, req.Dir, req.AllowOther, req.Options})
+	o, err := m.Mount(mounttab.Request{Volume: req.Volume, Dir: req.Dir, AllowOther: req.AllowOther, Options: req.Options})
 	if err != nil {
 		return api.Mounted{}, err
 	}
@@ -361,6 +369,9 @@ func (m *Table) HandleMount(_ context.Context, req api.MountReq) (api.Mounted, e
 
 // HandleUnmount answers POST /v1/admin/umount. Unless it is forced, it returns when the mount's data is durable (D33).
 func (m *Table) HandleUnmount(ctx context.Context, req api.MountReq) (api.Empty, error) {
+	if m.forgetFailure(req.Dir) {
+		return api.Empty{}, nil
+	}
 	o, err := m.umount(ctx, req.Dir, req.Force)
 	if err != nil {
 		return api.Empty{}, err
