@@ -32,6 +32,10 @@ import (
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/memory"
+	"github.com/strakefs/strake/internal/core/mountinfo"
+	"github.com/strakefs/strake/internal/door/fuse"
+	"github.com/strakefs/strake/internal/door/fuse/keeper"
+	"github.com/strakefs/strake/internal/door/localmount"
 	"github.com/strakefs/strake/internal/transport/discovery"
 )
 
@@ -63,6 +67,7 @@ func (c *mountCmd) attach(g *globals, server string) error {
 	if !c.Foreground {
 		return c.background(g, server, secret)
 	}
+	keeper.Revive()
 	at := &leaderDialer{g: g, saved: c.saved, user: c.User, secret: secret, addresses: map[string]bool{}, stale: make(chan struct{}, 1)}
 	if server != "" {
 		at.add(strings.Split(server, ",")...)
@@ -77,6 +82,7 @@ func (c *mountCmd) attach(g *globals, server string) error {
 		Server: name, HasFailover: func() bool { return server == "" || len(at.snapshot()) > 1 }, Volume: c.Volume,
 		Dir: c.Dir, Options: c.Options, AllowOther: mayAllowOther(os.Getuid()),
 		ServersChanged: at.requestRefresh, Scale: c.limitMemory(), Places: g.spoolPlaces(), User: c.User,
+		RestartTimeout: fuse.DefaultRestartTimeout, Replace: c.Replace,
 		Dial: func(ctx context.Context, readOnly bool) (net.Conn, error) {
 			conn, err := at.Upgrade(client.ForVolume(ctx, c.Volume), apiv1.SessionFor(readOnly).Path, api.SessionProtocol)
 			if fsapi.KindOf(err) == fsapi.Access && !readOnly {
@@ -362,8 +368,8 @@ func (c *mountCmd) background(g *globals, server, secret string) error {
 	defer log.Close()
 	cmd := exec.Command(self, "mount", "--foreground", fmt.Sprint("--connected=", c.saved != nil), "--server", server,
 		"--data", g.Data, "--volume", c.Volume, "--user="+c.User, "--options="+c.Options,
-		fmt.Sprint("--memory=", int64(c.Memory)), "--", c.Dir)
-	cmd.Env = append(os.Environ(), backgroundEnv+"=1", "STRAKE_TOKEN="+g.Token, "STRAKE_TOKEN_FILE=", "STRAKE_CA="+g.CA, secretEnv+"="+secret)
+		fmt.Sprint("--memory=", int64(c.Memory)), fmt.Sprint("--replace=", c.Replace), "--", c.Dir)
+	cmd.Env = append(os.Environ(), "NOTIFY_SOCKET=", backgroundEnv+"=1", "STRAKE_TOKEN="+g.Token, "STRAKE_TOKEN_FILE=", "STRAKE_CA="+g.CA, secretEnv+"="+secret)
 	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.Dir = "/"
@@ -396,6 +402,13 @@ func lastError(log io.ReadSeeker) string {
 		return "the mount process exited at once without an error message"
 	}
 	return strings.TrimPrefix(string(b), "strake: ")
+}
+
+// removeParked unmounts dir if its server has stopped and left it mounted. It reports whether it did.
+func removeParked(dir string) bool {
+	table := mountinfo.Table("self")
+	there, _ := mountinfo.At(table, mountinfo.Resolve(table, dir))
+	return there.Strake() && localmount.Prepare(dir) == nil
 }
 
 // attached reports whether attach has mounted dir, and its process still runs.

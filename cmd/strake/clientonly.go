@@ -78,6 +78,8 @@ func (g *globals) explainLocked(err error) error { return err }
 
 func attached(string) bool { return false }
 
+func removeParked(string) bool { return false }
+
 func mountState(context.Context, *connection.Server) (saveState, api.OfflineStatus, error) {
 	return notSaved, api.OfflineStatus{}, fsapi.NotExist
 }

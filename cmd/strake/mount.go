@@ -35,6 +35,8 @@ type mountCmd struct {
 
 	Foreground bool `help:"With --server: stay in the foreground until unmounted, as service managers expect."`
 
+	Replace bool `help:"With --server: take over the mount that another process serves at the directory, as after an upgrade or with a new token. Its programs only wait."`
+
 	Memory sizeFlag `help:"With --server: soft limit of the mount's process, which sizes its caches and buffers (0: it follows the machine or control group)." placeholder:"SIZE"`
 
 	Options string `help:"Mount options, as for mount(8): ro, suid, dev, noexec, noatime, noallow_other. With --server, spool=DIR keeps unsent changes in DIR, and spool=off makes each close wait for the server instead. With --user, uid=N and gid=N set the local owner. With --via nfs or 9p, the options go to the kernel." short:"o" placeholder:"LIST"`
@@ -87,6 +89,9 @@ func (c *mountCmd) Run(g *globals) error {
 	}
 	if c.Memory != 0 {
 		return fsapi.Errorf(fsapi.Invalid, "--memory is for a mount from another machine: this one is part of the server, under its memory.limit")
+	}
+	if c.Replace {
+		return fsapi.Errorf(fsapi.Invalid, "--replace is for a mount from another machine: this one is part of the server, and lasts through its restart")
 	}
 	if c.Foreground {
 		return fsapi.Errorf(fsapi.Invalid, "--foreground is for a mount from another machine: give --server")
@@ -249,6 +254,8 @@ func (c *umountCmd) Run(g *globals) error {
 		_, err = client.Invoke(g.ctx, g.client(), apiv1.Unmount, api.MountReq{Dir: dir, Force: c.Force})
 		if fsapi.KindOf(err) == fsapi.NoDevice && t == "" {
 			err = fsapi.Errorf(fsapi.NotExist, "no Strake volume is mounted at %s", dir)
+		} else if fsapi.KindOf(err) == fsapi.NoDevice && removeParked(dir) {
+			err = nil
 		}
 	}
 	if err != nil {

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/strakefs/strake/internal/client/connection"
@@ -46,7 +45,10 @@ func (c *mountCmd) runMount(g *globals, o mount.Options, ready func(hides bool))
 	if err != nil {
 		return err
 	} else if p == nil {
-		return mount.Run(g.ctx, g.signals.holdExit(), o, ready)
+		if !g.background { // nothing would start a background process again
+			ctx = g.signals.withStop(ctx)
+		}
+		return mount.Run(ctx, g.signals.holdExit(), o, ready)
 	}
 	defer p.Close()
 	if c.Volume == c.saved.Volume {
@@ -89,20 +91,7 @@ func (c *mountCmd) mountPoint() (p *mountpoint.Point, err error) {
 
 // mountPath resolves the symlinks in the path of a mount point. Unlike realPath it does not stat the mounted file
 // system, which may be blocked on its server.
-func mountPath(dir string) string {
-	for range 40 { // as many links as Linux follows
-		dir = filepath.Join(realPath(filepath.Dir(dir)), filepath.Base(dir))
-		target, err := os.Readlink(dir)
-		if err != nil {
-			break
-		}
-		if !filepath.IsAbs(target) {
-			target = filepath.Join(filepath.Dir(dir), target)
-		}
-		dir = filepath.Clean(target)
-	}
-	return dir
-}
+func mountPath(dir string) string { return mountinfo.Resolve(mountinfo.Table("self"), dir) }
 
 // watchStrays uploads the stray files that appear beneath a mount, until ctx ends.
 func watchStrays(ctx context.Context, p *mountpoint.Point, s *connection.Server) {

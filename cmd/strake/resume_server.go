@@ -20,7 +20,7 @@ func runServer(g *globals, cfg config.Config) error {
 	if err := resumeRecovery(g, cfg); err != nil {
 		return err
 	}
-	return daemon.Serve(g.ctx, g.signals.holdExit(), cfg, os.Stdout)
+	return daemon.Serve(g.signals.withStop(g.ctx), g.signals.holdExit(), cfg, os.Stdout)
 }
 
 func resumeRecovery(g *globals, node config.Config) (err error) {

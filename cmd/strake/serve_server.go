@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/daemon"
+	"github.com/strakefs/strake/internal/door/fuse/keeper"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
@@ -21,6 +22,7 @@ import (
 const hasServer = true
 
 func (c *serveCmd) Run(g *globals) error {
+	keeper.Revive()
 	cfg, err := c.loadToServe(g)
 	if err != nil {
 		return err

@@ -20,8 +20,9 @@ const duplicateSignalWindow = 2 * time.Second
 // exits the process, unless the command has called holdExit.
 type signalHandler struct {
 	signals  chan os.Signal
-	again    chan struct{} // receives each SIGINT after the first signal, once holdExit was called
-	exitHeld atomic.Bool   // set by holdExit
+	again    chan struct{}             // receives each SIGINT after the first signal, once holdExit was called
+	exitHeld atomic.Bool               // set by holdExit
+	first    atomic.Pointer[os.Signal] // nil: there has been none
 }
 
 // stopSignals returns the signals that stop a command. They include SIGHUP, unless the process was started with it
@@ -55,6 +56,7 @@ func (e *signalHandler) run(cancel func()) {
 		switch {
 		case first.IsZero():
 			first = time.Now()
+			e.first.Store(&sig)
 			cancel()
 		case !e.exitHeld.Load():
 			if time.Since(first) >= duplicateSignalWindow {

@@ -72,12 +72,6 @@ func (s *server) clusterAdmin() *leader.Admin {
 			found, _, err := s.checker().Problems(ctx)
 			return found, err
 		},
-		Mounted: func() (dirs []string) {
-			for _, m := range s.mounts.List() {
-				dirs = append(dirs, m.Dir)
-			}
-			return dirs
-		},
 		Create: func(ctx context.Context) error { return s.cluster.Create(ctx) }, // its door opens after the REST door
 		MayServe: func(ctx context.Context) error {
 			if err := s.storeServes(); err != nil || s.term == nil {

@@ -30,6 +30,7 @@ func (s *server) addDoors() {
 	s.addDoor("", openRestSocket)
 	s.addDoor("rest", openRest)
 	s.addDoor("", openSessionDoor)
+	s.addDoor("", openParking)
 	s.addDoor("s3", openS3)
 	s.addDoor("webdav", openWebDAV)
 	s.addDoor("nbd", openNBD)

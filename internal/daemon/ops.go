@@ -135,7 +135,7 @@ func (s *server) checker() *health.Checker {
 		Others: func(ctx context.Context) ([]problem.Problem, error) {
 			own := slices.Concat(health.FullVolumes(ctx, st.Drives, st.Volumes, st.Upkeep, s.cfg.MemorySizes().Segment, s.term != nil),
 				st.Volumes.HiddenProblems(ctx), health.SharedDisks(ctx, st.Volumes), health.DiskLosses(ctx, st.Volumes),
-				health.UnreplayedIntents(st.IntentLog()), health.SalvagedFiles(ctx, st.Volumes, st.SalvageDir()), k.drills.Problems())
+				health.UnreplayedIntents(st.IntentLog()), health.SalvagedFiles(ctx, st.Volumes, st.SalvageDir()), k.drills.Problems(), s.mountProblems())
 			sites, err := k.sites.Problems(ctx)
 			if err != nil {
 				return own, err

@@ -55,8 +55,7 @@ type server struct {
 	restartOnce sync.Once
 
 	mounts        *mounts.Table
-	remount       []mounts.Request // mounts to restore from before a restart
-	processMounts *agent.Mounts    // mounts that outlive this server
+	processMounts *agent.Mounts // mounts that outlive this server
 	doors         doorSet
 	gates         *forward.Gates // the doors' listeners
 	audit         *audit.Log     // nil: off
@@ -92,12 +91,11 @@ func Serve(ctx context.Context, again <-chan struct{}, cfg config.Config, out io
 	if cfg.Scale() >= 1 { // not on a small machine: each extra processor keeps its own buffers
 		host.AddSpareProcs()
 	}
-	var remount []mounts.Request
 	processMounts := agent.NewMounts(&cfg, log, again)
 	return processMounts.During(ctx, func(ctx context.Context) error {
 		for {
 			node := agent.NewHost(cfg, log, servePart)
-			err := serveOnce(ctx, again, cfg, log, out, node.Part(0), processMounts, &remount)
+			err := serveOnce(ctx, again, cfg, log, out, node.Part(0), processMounts)
 			if !errors.Is(err, datadir.ErrRestart) {
 				return errors.Join(err, node.Exit())
 			}
@@ -112,14 +110,13 @@ func Serve(ctx context.Context, again <-chan struct{}, cfg config.Config, out io
 func servePart(ctx context.Context, cfg config.Config, log *slog.Logger, p *agent.Part) error {
 	processMounts := agent.NewMounts(&cfg, log, nil)
 	return processMounts.During(ctx, func(ctx context.Context) error {
-		return serveOnce(ctx, nil, cfg, log, io.Discard, p, processMounts, new([]mounts.Request))
+		return serveOnce(ctx, nil, cfg, log, io.Discard, p, processMounts)
 	})
 }
 
-// serveOnce runs in the role that the data directory records: as a cluster agent, or as a standalone server. It
-// restores the mounts in *remount. With datadir.ErrRestart, it leaves there the mounts for the next call.
+// serveOnce runs in the role that the data directory records: as a cluster agent, or as a standalone server.
 func serveOnce(ctx context.Context, again <-chan struct{}, cfg config.Config, log *slog.Logger, out io.Writer,
-	p *agent.Part, processMounts *agent.Mounts, remount *[]mounts.Request) error {
+	p *agent.Part, processMounts *agent.Mounts) error {
 	dir := datadir.Layout{Path: cfg.Data.Dir}
 	if err := dir.FinishCommit(dir.FS()); err != nil { // it may end the role of voter
 		return err
@@ -140,7 +137,7 @@ func serveOnce(ctx context.Context, again <-chan struct{}, cfg config.Config, lo
 		})
 	}
 	s := newServer(log, p)
-	s.remount, s.processMounts = *remount, processMounts
+	s.processMounts = processMounts
 	err = s.serve(ctx, again, cfg, out)
 	if s.ended.Load() {
 		defer s.cluster.Close()
@@ -149,9 +146,6 @@ func serveOnce(ctx context.Context, again <-chan struct{}, cfg config.Config, lo
 		if lost := p.Host.Stop(again); lost != nil {
 			return lost
 		}
-	}
-	if errors.Is(err, datadir.ErrRestart) {
-		*remount = s.mounts.Interrupted()
 	}
 	damaged := errors.Is(err, fsapi.Corrupt) || fsapi.IsMediaError(err)
 	failedToStart := s.ended.Load() && !s.served.Load()
@@ -213,7 +207,7 @@ func (s *server) run(ctx context.Context, cfg config.Config, out io.Writer) (err
 	}
 	s.stack.nodes.OnStepDown(s.restart)
 	s.store.Drives.Guard.OnRestart(s.restart)
-	s.mounts = s.newMounts()
+	s.mounts = s.newMounts(ctx)
 	runCtx, end := context.WithCancel(ctx) // for work that must end before the shutdown
 	defer end()
 	if err := s.start(runCtx, out); err != nil {
@@ -270,6 +264,7 @@ func (s *server) start(ctx context.Context, out io.Writer) error {
 		s.commands = leader.OpenCommands(ctx, s.stack.nodes)
 	}
 	s.certs = s.newCertificates()
+	s.mounts.Resume(context.WithoutCancel(ctx)) // a stop must not break the open files
 	if err := s.doors.open(ctx, s.live); err != nil {
 		return err
 	}

@@ -184,6 +184,9 @@ func (s *server) shutdown(exiting bool) error {
 	}).Stop()
 	s.stack.admin.HandOverLocks()
 	errs := append(s.doors.shut(stream.ShutdownGrace, doorGrace), s.audit.Close())
+	parking, cancel := context.WithTimeout(context.Background(), doorGrace)
+	defer cancel()
+	errs = append(errs, s.mounts.Close(parking)) // those of a start that has failed before their doors opened
 	s.dav.Close()
 	// The flush has no deadline: written data is not given up when the grace for requests runs out.
 	errs = append(errs, s.save())

@@ -14,20 +14,22 @@
 //
 //	DIR/strake              a copy of this program for the host to run, if the driver is in a container
 //	DIR/GENERATION/VOLUME   the FUSE mount of a volume
+//	…/VOLUME,generation     the generation of the process that serves it
 //	DIR/GENERATION.pem      additional CA certificates
 //
 // A generation is a hash of the program's version, the server, the token and the CA certificates. When one of
-// these changes, new containers get a new mount. The old mount stays until it is unused.
+// these changes, a new process takes each mount over where it is. If the old process cannot hand it over, new
+// containers get a new mount, and the old one stays until it is unused.
 //
 // # Repair
 //
-// A mount is dead when its process has exited. Inside a container, Repair stacks a working mount on top of the
+// A mount whose process has exited is parked, and a new process continues it. It is dead if that does not happen in time. Inside a container, Repair stacks a working mount on top of the
 // dead one. That does not work in a directory with shared propagation, such as kubelet's: the new mount would
 // propagate to all peers of the dead one, and so would its unmount, and kubelet unmounts a subPath only once.
 // There Repair inserts the working mount beneath the dead one, and then detaches the dead one.
 //
 // # State
 //
-// The package persists no state. The kernel's mount tables show which volumes are mounted and where they are
+// The kernel's mount tables show which volumes are mounted and where they are
 // used. The mount processes keep their spools in the host's usual place, so that any later generation delivers them.
 package fusemount

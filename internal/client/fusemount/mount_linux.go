@@ -44,6 +44,13 @@ func (p *Probe) Alive(dir string) bool {
 	}
 }
 
+// Hangs reports whether a call of Alive has left a goroutine blocked on dir.
+func (p *Probe) Hangs(dir string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.pending[dir]
+}
+
 // begin registers a probe of dir. It returns false if an earlier probe is still blocked.
 func (p *Probe) begin(dir string) bool {
 	p.mu.Lock()

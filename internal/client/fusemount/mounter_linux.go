@@ -48,8 +48,9 @@ type Mounter struct {
 	needsRepair atomic.Bool // set when volume finds a dead mount, so that Tend runs a repair
 	repairMu    sync.Mutex  // taken before mu
 
-	mu   sync.Mutex           // serializes mounts, bind mounts and unmounts
-	idle map[string]time.Time // when each mount point became unused; guarded by mu
+	mu          sync.Mutex           // serializes mounts, bind mounts and unmounts
+	idle        map[string]time.Time // when each mount point became unused; guarded by mu
+	nextUpgrade map[string]time.Time // when to try again to take over each mount of another generation; guarded by mu
 
 	copyMu sync.Mutex // taken after mu
 	copied bool       // copySelf has succeeded; guarded by copyMu
@@ -76,7 +77,7 @@ func New(o Options) (*Mounter, error) {
 	}
 	o.Dir = at
 	sum := sha256.Sum256([]byte(strings.Join([]string{api.Version(), o.Server, o.Token, o.Data, string(authorities)}, "\x00")))
-	m := &Mounter{o: o, generation: hex.EncodeToString(sum[:6]), idle: map[string]time.Time{}}
+	m := &Mounter{o: o, generation: hex.EncodeToString(sum[:6]), idle: map[string]time.Time{}, nextUpgrade: map[string]time.Time{}}
 	if o.CA != "" {
 		return m, os.WriteFile(filepath.Join(at, m.generation+pemSuffix), authorities, 0o600)
 	}
@@ -116,6 +117,12 @@ func (m *Mounter) volume(ctx context.Context, name string) (dir string, err erro
 		return "", fsapi.Errorf(fsapi.Invalid, "%q is not a valid Strake volume name", name)
 	}
 	dir = filepath.Join(m.o.Dir, m.generation, escaped)
+	for _, o := range m.mounted() { // a second mount would have a second page cache
+		if o.At != dir && filepath.Base(o.At) == escaped && m.probe.Alive(o.At) && m.upgrade(ctx, o) {
+			dir = o.At
+			break
+		}
+	}
 	delete(m.idle, dir)
 	if o, ok := mountinfo.At(mountinfo.Table("self"), dir); ok && m.Has(o) {
 		if m.probe.Alive(dir) {
@@ -126,11 +133,7 @@ func (m *Mounter) volume(ctx context.Context, name string) (dir string, err erro
 	if err := os.MkdirAll(dir, 0o700); err != nil && !errors.Is(err, os.ErrExist) { // a dead mount causes EEXIST
 		return "", err
 	}
-	args := []string{"mount", "--server=" + m.o.Server, "--volume=" + name, "--options=fsname=" + m.o.Name + ":" + escaped}
-	if m.o.CA != "" {
-		args = append(args, "--ca="+filepath.Join(m.o.Outside, m.generation+pemSuffix))
-	}
-	if err := m.strake(ctx, append(args, "--", m.outside(dir))...); err != nil {
+	if err := m.serve(ctx, name, dir, false); err != nil {
 		return "", fsapi.Errorf(fsapi.KindOf(err), "the Strake volume %s cannot be mounted: %w", name, err)
 	}
 	if o, ok := mountinfo.At(mountinfo.Table("self"), dir); !ok || !m.Has(o) {
@@ -235,8 +238,8 @@ const (
 	unmountTimeout = 30 * time.Second
 )
 
-// Tend maintains the mounts until ctx ends. It repairs dead mounts, including those inside containers, and
-// unmounts unused volumes. It also has the spools of ended mounts delivered.
+// Tend maintains the mounts until ctx ends. It continues those whose process is outdated or has exited, repairs dead ones, including those inside
+// containers, and unmounts unused volumes. It also has the spools of ended mounts delivered.
 func (m *Mounter) Tend(ctx context.Context) {
 	healthy := false // start with a repair, since a predecessor may have left dead mounts
 	pause := pollInterval
@@ -245,6 +248,7 @@ func (m *Mounter) Tend(ctx context.Context) {
 	for {
 		own := m.mounted()
 		for _, o := range own {
+			m.keepServed(ctx, o)
 			healthy = healthy && m.probe.Alive(o.At)
 		}
 		if m.needsRepair.Swap(false) || !healthy {
@@ -297,7 +301,7 @@ func (m *Mounter) sweep(ctx context.Context, own []mountinfo.Mount) {
 		if !wasIdle || time.Since(since) < idleTimeout {
 			continue
 		}
-		if slices.ContainsFunc(Tenants(), func(t Tenant) bool { return slices.ContainsFunc(t.Table, used) }) {
+		if slices.ContainsFunc(mountinfo.Others(), func(t mountinfo.Namespace) bool { return slices.ContainsFunc(t.Table, used) }) {
 			m.idleSince(o.At, false)
 			continue
 		}
@@ -340,6 +344,11 @@ func (m *Mounter) unmountIdle(ctx context.Context, o mountinfo.Mount, used func(
 		return err
 	}
 	delete(m.idle, o.At)
+	delete(m.nextUpgrade, o.At)
+	if served, err := os.ReadFile(o.At + servedSuffix); err == nil && string(served) != m.generation && len(m.mounted()) == 0 {
+		_ = os.Remove(filepath.Join(m.o.Dir, string(served)+pemSuffix))
+	}
+	_ = os.Remove(o.At + servedSuffix)
 	// Remove an old generation's directory and CA file with its last volume. os.Remove fails while others remain.
 	generation := filepath.Dir(o.At)
 	if os.Remove(o.At) == nil && generation != filepath.Join(m.o.Dir, m.generation) && os.Remove(generation) == nil {

@@ -35,8 +35,8 @@ func (m *Mounter) Repair(ctx context.Context) error {
 		peers[stack[0].Shared] = true
 	}
 	delete(peers, "")
-	errs = append(errs, m.repairIn(ctx, Tenant{"self", mountinfo.Table("self")}, peers))
-	for _, t := range Tenants() {
+	errs = append(errs, m.repairIn(ctx, mountinfo.Namespace{PID: "self", Table: mountinfo.Table("self")}, peers))
+	for _, t := range mountinfo.Others() {
 		errs = append(errs, m.repairIn(ctx, t, peers))
 	}
 	return errors.Join(errs...)
@@ -88,7 +88,7 @@ func swap(from string, to mountinfo.Mount) error {
 
 // repairIn stacks working mounts on the dead ones in a namespace. It skips members of the peer groups in peers,
 // which swap has reached by propagation.
-func (m *Mounter) repairIn(ctx context.Context, t Tenant, peers map[string]bool) error {
+func (m *Mounter) repairIn(ctx context.Context, t mountinfo.Namespace, peers map[string]bool) error {
 	var errs []error
 	graft := func(from string, to mountinfo.Mount) error { return Graft(t.PID, from, to) }
 	for _, o := range t.Table {

@@ -15,7 +15,7 @@ const syncTimeout = 90 * time.Second
 
 // Sync makes durable what was written through the bind mount at the path at (D33). It fails if changes were lost, or
 // are still unsent after syncTimeout. The volume's mount keeps those, so the caller may remove the bind mount anyway.
-// Sync does nothing unless at shows a volume that is or was mounted below Options.Dir.
+// Sync does nothing unless at shows a FUSE mount of Strake.
 func (m *Mounter) Sync(ctx context.Context, at string) error {
 	table := mountinfo.Table("self")
 	bind, _ := mountinfo.At(table, at)
@@ -23,6 +23,9 @@ func (m *Mounter) Sync(ctx context.Context, at string) error {
 		return nil
 	}
 	i := slices.IndexFunc(table, func(o mountinfo.Mount) bool { return o.Dev == bind.Dev && strings.HasPrefix(o.At, m.o.Dir+"/") })
+	if i < 0 && !m.Has(bind) { // see ServerMount
+		i = slices.IndexFunc(table, func(o mountinfo.Mount) bool { return o.Dev == bind.Dev && o.At == at })
+	}
 	isServed := i >= 0 && m.probe.Alive(table[i].At)
 	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()

@@ -17,6 +17,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/host"
+	"github.com/strakefs/strake/internal/core/mountinfo"
 	"github.com/strakefs/strake/internal/transport/stream"
 )
 
@@ -37,6 +38,7 @@ const (
 	stateRequest   = "state"   // first syncs, for at most saveTimeout
 	syncRequest    = "sync"    // first syncs, for as long as the caller waits
 	refreshRequest = "refresh" // first waits for offline.FS.Refresh, and is then like stateRequest
+	parkRequest    = "park"    // leaves the mount to the caller, and ends the process
 )
 
 // Requests to unmount. The reply is sent when the mount has ended: an empty line on success or else the error, and then
@@ -125,6 +127,8 @@ func (m *remoteMount) serveControl(c net.Conn) {
 			m.serveState(c)
 		case <-m.ended:
 		}
+	case parkRequest:
+		m.servePark(c)
 	case stateRequest:
 		m.serveState(c)
 	}
@@ -212,6 +216,10 @@ func oneLine(err error) string {
 func (m *remoteMount) free() error {
 	if err := m.fs.CanClose(); err != nil {
 		return fmt.Errorf("%w: free some space or connect to the server, and try again", err)
+	}
+	there, _ := mountinfo.At(mountinfo.Table("self"), m.rec.Dir)
+	if binds := mountinfo.Binds(there.Dev, m.rec.Dir); m.o.Embedded && m.server.Attached() && len(binds) > 0 { // as the Docker plugin makes
+		return fmt.Errorf("%s is bound at %s, where a container may use it: end that first. --force cuts it off", m.rec.Dir, binds[0].At)
 	}
 	return m.server.Free()
 }

@@ -46,6 +46,18 @@ type Options struct {
 	Embedded  bool // the mount is part of a larger process, which notifies systemd itself
 	// BeforeMount, where set, is called when the session is open. It may wait; an error ends Run.
 	BeforeMount func(context.Context) error
+	// RestartTimeout is fuse.Restart.Timeout, unless the option restart_timeout sets it. Run continues a mount that an earlier
+	// process has parked at Dir, and parks its own as keeper.StopOf says.
+	RestartTimeout time.Duration
+	// Replace has a process that serves Dir park its mount for this one.
+	Replace bool
+	// LocksKeptUntil is how long nobody else gets the locks of a parked mount that had no session.
+	LocksKeptUntil time.Time
+	// Mounted, where set, is called with localmount.Restartable.ID before ready, and Parked when the mount is left to the next process.
+	Mounted func(id string)
+	Parked  func()
+	// Node is remote.Options.Node.
+	Node string
 	// ServersChanged, where set, is called when Dial should ask for the addresses of the servers again. It must not block.
 	ServersChanged func()
 	// Revoked, where set, is called when the server has permanently revoked the mount's access. It must not
@@ -97,6 +109,7 @@ type remoteMount struct {
 	rec     record    // constant once the kernel has mounted
 	owner   io.Closer // of the spool; nil if there is none, or it is Options.Offline
 	fs      *offline.FS
+	parked  localmount.Parked // taken from its keeper, and not resumed yet; may be nil
 	server  localmount.Server
 	mounted atomic.Bool            // server is set
 	store   atomic.Pointer[string] // the store of the first connection that has named one
@@ -129,10 +142,12 @@ func Run(ctx context.Context, again <-chan struct{}, o Options, ready func(hides
 	defer m.beginClose()
 	local, err := m.open(ctx)
 	if err != nil {
+		m.returnParked()
 		m.releaseSpool()
 		return err
 	}
 	if err := m.attach(ctx, local); err != nil {
+		m.returnParked()
 		closeErr := m.fs.Close(ctx)
 		m.releaseSpool()
 		return errors.Join(err, closeErr)
@@ -145,6 +160,9 @@ func Run(ctx context.Context, again <-chan struct{}, o Options, ready func(hides
 	var delivering sync.WaitGroup
 	if !local.ReadOnly {
 		delivering.Go(func() { m.watchOrphans(m.closing) })
+	}
+	if m.o.Mounted != nil {
+		m.o.Mounted(m.server.ID())
 	}
 	ready(m.server.Hides())
 	m.notify("READY=1")
@@ -164,6 +182,7 @@ func Run(ctx context.Context, again <-chan struct{}, o Options, ready func(hides
 // open creates the spool, opens the session, and returns the options for the kernel's mount.
 func (m *remoteMount) open(ctx context.Context) (*localmount.Options, error) {
 	local := &localmount.Options{Options: fuse.Options{Dir: m.o.Dir, AllowOther: m.o.AllowOther, Scale: m.o.Scale}}
+	local.Restart.Timeout = m.o.RestartTimeout
 	if m.o.LocalUser != nil {
 		local.Owner = &m.o.LocalUser.Uid
 	}
@@ -179,10 +198,16 @@ func (m *remoteMount) open(ctx context.Context) (*localmount.Options, error) {
 		return nil, fsapi.Wrap(fsapi.Invalid, err, "find mount directory "+m.o.Dir)
 	}
 	m.rec = record{
-		LocalUser: m.o.LocalUser, Dir: resolve(mountinfo.Table("self"), dir), Data: m.o.Places.Data, Laptop: m.o.Offline != "",
+		LocalUser: m.o.LocalUser, Dir: mountinfo.Resolve(mountinfo.Table("self"), dir), Data: m.o.Places.Data, Laptop: m.o.Offline != "",
 		Socket: controlSocket(dir), MountNS: namespace("mnt"), NetNS: namespace("net"),
 	}
 	session := m.sessionOptions(local.ReadOnly)
+	if m.rec.Laptop { // its calls fail instead of waiting
+		local.Restart.Timeout = 0
+	}
+	if m.parked, err = m.takeParked(ctx, session); err != nil {
+		return nil, err
+	}
 	m.orphans = newOrphanSender(m.o.Places, session)
 	if filepath.IsAbs(spoolOption) {
 		m.orphans.places.roots = append(slices.Clip(m.o.Places.roots), root{dir: spoolOption})
@@ -203,7 +228,10 @@ func (m *remoteMount) open(ctx context.Context) (*localmount.Options, error) {
 	}
 	session.Dir, session.LocalUser, session.AwaitWatchers = dir, m.o.LocalUser, m.settle
 	session.ServersChanged, session.OnRevoked = m.o.ServersChanged, m.o.Revoked
-	session.WriteBack = m.writeBack
+	session.WriteBack, session.OnLockLoss, session.Node = m.writeBack, m.noteLockLoss, m.o.Node
+	if m.parked != nil {
+		session.Predecessor = m.parked.Session()
+	}
 	localmount.Suit(&session, local)
 	if m.fs, err = openFS(ctx, &m.rec, session); err != nil {
 		return nil, err
@@ -254,7 +282,16 @@ func (m *remoteMount) attach(ctx context.Context, local *localmount.Options) (er
 	local.EntryTimeout, local.AttrTimeout, local.NegativeTimeout = kernelCacheTimeout, kernelCacheTimeout, kernelCacheTimeout
 	local.Watched = func() bool { return true }
 	m.rec.Source = local.Name
-	if m.rec.Identity, err = m.identify(ctx); err != nil && !m.rec.Laptop { // a laptop mounts without its server
+	if err := m.describeRestart(ctx, &local.Restart); err != nil && !m.rec.Laptop {
+		return err
+	}
+	if parked := m.parked; parked != nil {
+		m.parked = nil
+		if err := m.resume(ctx, parked, local); err != nil {
+			return err
+		}
+	}
+	if m.rec.Identity, err = m.identify(ctx, m.fs.Session()); err != nil && !m.rec.Laptop { // a laptop mounts without its server
 		return err
 	}
 	if m.owner != nil { // before the first write: no mount would deliver a spool without an identity
@@ -272,25 +309,34 @@ func (m *remoteMount) attach(ctx context.Context, local *localmount.Options) (er
 			return err
 		}
 	}
-	if m.server, err = localmount.Mount(*local); err != nil {
-		return err
+	if m.server != nil {
+		m.server.Start()
+		return nil
 	}
-	m.mounted.Store(true)
-	return nil
+	server, err := localmount.Mount(*local)
+	if err == nil {
+		m.setServer(server, local)
+	}
+	return err
 }
 
 // identify asks the server for the mount's identity. Volume is 0 after an error.
-func (m *remoteMount) identify(ctx context.Context) (id identity, err error) {
+func (m *remoteMount) identify(ctx context.Context, session *remote.FS) (id identity, err error) {
 	id.User = m.o.User
-	if store := m.store.Load(); store != nil {
-		id.Store = *store
-	} else if m.o.StoreID != nil {
-		if id.Store, err = m.o.StoreID(ctx); err != nil {
-			return id, err
-		}
+	if id.Store, err = m.storeID(ctx); err == nil {
+		id.Volume, err = volumeIdentity(ctx, session)
 	}
-	id.Volume, err = volumeIdentity(ctx, m.fs.Session())
 	return id, err
+}
+
+func (m *remoteMount) storeID(ctx context.Context) (string, error) {
+	if store := m.store.Load(); store != nil {
+		return *store, nil
+	}
+	if m.o.StoreID == nil {
+		return "", nil
+	}
+	return m.o.StoreID(ctx)
 }
 
 // watchOrphans delivers orphans until ctx ends.
@@ -300,7 +346,7 @@ func (m *remoteMount) watchOrphans(ctx context.Context) {
 		switch {
 		case !m.fs.Session().Presence.Connected():
 		case id.Volume == 0:
-			id, _ = m.identify(ctx) // tried again at the next scan
+			id, _ = m.identify(ctx, m.fs.Session()) // tried again at the next scan
 		default:
 			m.orphans.deliverAll(ctx, id)
 		}

@@ -147,8 +147,8 @@ var (
 // visible after something is mounted at mountPoint.
 func localDisk(dir, mountPoint string) (mountinfo.Mount, error) {
 	table := mountinfo.Table("self")
-	path := resolve(table, dir)
-	disk := holder(table, path)
+	path := mountinfo.Resolve(table, dir)
+	disk := mountinfo.Holder(table, path)
 	switch {
 	case disk.Strake() || mountPoint != "" && (within(path, mountPoint) || within(dir, mountPoint)):
 		return disk, fmt.Errorf("%s is inside a Strake mount", dir)
@@ -181,40 +181,6 @@ func keyApart(keyFile, dir, mountPoint string) string {
 		return ""
 	}
 	return keyFile
-}
-
-// resolve follows the symlinks in an absolute path, which need not exist. It does not look into Strake mounts, since
-// they may be dead or wait for their server.
-func resolve(table []mountinfo.Mount, path string) string {
-	done, todo := "/", strings.Split(path, "/")
-	for links := 0; len(todo) > 0; {
-		next := filepath.Join(done, todo[0])
-		todo = todo[1:]
-		target := ""
-		if !holder(table, next).Strake() && links < 40 { // as many links as Linux follows
-			target, _ = os.Readlink(next) // fails for anything but a symlink
-		}
-		if target == "" {
-			done = next
-			continue
-		}
-		if filepath.IsAbs(target) {
-			done = "/"
-		}
-		links++
-		todo = append(strings.Split(target, "/"), todo...)
-	}
-	return done
-}
-
-// holder returns the mount that contains a resolved path.
-func holder(table []mountinfo.Mount, path string) mountinfo.Mount {
-	for {
-		if m, ok := mountinfo.At(table, path); ok || path == filepath.Dir(path) {
-			return m
-		}
-		path = filepath.Dir(path)
-	}
 }
 
 func within(path, dir string) bool {

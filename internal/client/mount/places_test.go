@@ -17,7 +17,7 @@ func must(t *testing.T, err error) {
 }
 
 func diskDir(t *testing.T) string {
-	dir := resolve(nil, t.TempDir())
+	dir := mountinfo.Resolve(nil, t.TempDir())
 	if _, err := localDisk(dir, ""); err != nil {
 		t.Skip(err)
 	}
@@ -28,7 +28,7 @@ func TestUnfitPlaces(t *testing.T) {
 	dir := diskDir(t)
 	must(t, os.Symlink("mnt/below", filepath.Join(dir, "link")))
 	unfit := map[string]string{dir + "/mnt/data": "inside a Strake mount", dir + "/link/data": "inside a Strake mount"}
-	if holder(mountinfo.Table("self"), "/dev/shm").Type == "tmpfs" {
+	if mountinfo.Holder(mountinfo.Table("self"), "/dev/shm").Type == "tmpfs" {
 		unfit["/dev/shm/none"] = "in memory"
 	}
 	for data, want := range unfit {

@@ -134,7 +134,7 @@ func (p Places) find(dir string) (r record, running bool, err error) {
 		return r, false, fsapi.Wrap(fsapi.Invalid, err, "find the mount directory")
 	}
 	table := mountinfo.Table("self")
-	at := resolve(table, dir)
+	at := mountinfo.Resolve(table, dir)
 	records := socketRecords()
 	for _, s := range slices.Backward(p.spools()) { // a node's process may have its sockets elsewhere
 		if r, err := s.record(); err == nil {

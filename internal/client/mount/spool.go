@@ -65,7 +65,7 @@ func (r root) newSpool(linkDir string, rec *record) (io.Closer, error) {
 		return nil, err
 	}
 	name := namePrefix + time.Now().UTC().Format("20060102-150405-") + strings.ToLower(rand.Text()[:8])
-	s := spool(filepath.Join(resolve(mountinfo.Table("self"), r.dir), name))
+	s := spool(filepath.Join(mountinfo.Resolve(mountinfo.Table("self"), r.dir), name))
 	owner, err := osfs.OS{}.Lock(s.file(ownerSuffix)) // before the record, or others would see an orphan
 	if err != nil {
 		return nil, err
@@ -103,11 +103,11 @@ func (s spool) record() (record, error) {
 func (p Places) spools() (list []spool) {
 	table := mountinfo.Table("self")
 	for _, r := range p.roots {
-		if holder(table, resolve(table, r.dir)).Strake() { // it has no spools, and may hang
+		if mountinfo.Holder(table, mountinfo.Resolve(table, r.dir)).Strake() { // it has no spools, and may hang
 			continue
 		}
 		for _, name := range recordFiles(r.dir) {
-			s := spool(strings.TrimSuffix(resolve(table, name), recordSuffix))
+			s := spool(strings.TrimSuffix(mountinfo.Resolve(table, name), recordSuffix))
 			if !slices.Contains(list, s) {
 				list = append(list, s)
 			}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/sdnotify"
+	"github.com/strakefs/strake/internal/door/fuse/keeper"
 	"github.com/strakefs/strake/internal/transport/stream"
 )
 
@@ -32,12 +33,15 @@ func (m *remoteMount) awaitUnmount(ctx context.Context) (force bool) {
 	return force
 }
 
-// unmount unmounts, and waits for the server to save everything. ctx ends when the process must stop.
+// unmount unmounts or parks, and waits for the server to save everything. ctx ends when the process must stop.
 func (m *remoteMount) unmount(ctx context.Context, again <-chan struct{}, force bool) error {
 	waiting, giveUp := context.WithCancel(context.Background())
 	defer giveUp()
 	saved := make(chan error, 1)
 	go func() {
+		if ctx.Err() != nil && m.park(keeper.StopOf(ctx)) && m.o.Parked != nil {
+			m.o.Parked()
+		}
 		m.syncIfInUse(waiting)
 		saved <- m.detachAndClose(waiting)
 	}()
@@ -81,6 +85,9 @@ func (m *remoteMount) detachAndClose(waiting context.Context) error {
 	busy, cancel := context.WithTimeout(context.Background(), stream.ShutdownGrace)
 	defer cancel()
 	unmountErr := m.server.Unmount(busy)
+	if m.server.LeftOpenFiles() {
+		m.fs.Session().Succession().Expect()
+	}
 	m.beginClose()
 	m.syncs.Lock() // waits for the calls of sync, which beginClose has interrupted
 	m.syncs.closed = true

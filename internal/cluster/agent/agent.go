@@ -375,7 +375,7 @@ func (c *leaderCalls) Call(ctx context.Context, q *rpc.Call) (rpc.Reply, error) 
 		if status.Features = peer.AllFeatures; c.l.Config.Group == 0 {
 			m, _ := c.l.part.Host.Map()
 			status.Groups, status.Map = c.l.part.Host.States(), cmp.Or(m, new(peer.Map)).Version
-			status.MountTrouble = c.l.Mounts.trouble()
+			status.MountTrouble, status.DeadBinds = c.l.Mounts.trouble(), c.l.Mounts.ended.DeadBinds()
 		}
 		status.Settings, status.Delayed = new(c.l.Settings.State()), c.l.direct.speeds.exchange(g.Slow)
 		if c.l.replica != nil {

@@ -18,14 +18,17 @@ import (
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/door/fuse/keeper"
 	"github.com/strakefs/strake/internal/door/fuse/mounts"
+	"github.com/strakefs/strake/internal/door/fuse/mounttab"
 	"github.com/strakefs/strake/internal/transport/stream"
 )
 
 const (
-	mountRetry        = 5 * time.Second  // between attempts to mount
-	forcedUnmountWait = 30 * time.Second // for the write-back and the abort of a busy mount
-	mountIdle         = time.Second      // how long a server's in-process mount must be idle before it is replaced
+	firstMountRetry   = 100 * time.Millisecond // between the first attempts to mount, for which programs may be waiting
+	mountRetry        = 5 * time.Second        // between later ones
+	forcedUnmountWait = 30 * time.Second       // for the write-back and the abort of a busy mount
+	mountIdle         = time.Second            // how long a server's in-process mount must be idle before it is replaced
 )
 
 // Mounts manages the FUSE mounts of a node's process. Like 'strake mount', each uses a session, so it follows the
@@ -35,6 +38,9 @@ type Mounts struct {
 	log         *slog.Logger
 	again       <-chan struct{}
 	serverEnded chan struct{}
+	records     mounttab.Records
+	ended       mounttab.Ended
+	stop        atomic.Pointer[keeper.Stop] // of the process; nil until it stops
 
 	running sync.WaitGroup
 	mu      sync.Mutex
@@ -46,7 +52,8 @@ type Mounts struct {
 // NewMounts returns an empty set of mounts. A signal on again makes a stopping mount leave its unsaved data in its spool.
 func NewMounts(cfg *config.Config, log *slog.Logger, again <-chan struct{}) *Mounts {
 	return &Mounts{
-		cfg: cfg, log: log, again: again, serverEnded: make(chan struct{}), stops: map[string]context.CancelFunc{}, failing: map[string]string{},
+		records: mounttab.In(cfg.Data.Dir),
+		cfg:     cfg, log: log, again: again, serverEnded: make(chan struct{}), stops: map[string]context.CancelFunc{}, failing: map[string]string{},
 	}
 }
 
@@ -55,6 +62,15 @@ func (m *Mounts) trouble() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Sorted(maps.Values(m.failing))
+}
+
+// Problems reports the mounts that keep failing, and the bind mounts of those that have ended.
+func (m *Mounts) Problems() (out []problem.Problem) {
+	for _, text := range m.trouble() {
+		out = append(out, problem.New("mount_failed", problem.Warning, text, "this server cannot mount %s", text).
+			WithAdvice("Remove the cause. Strake tries again every few seconds."))
+	}
+	return append(out, m.ended.Problems()...)
 }
 
 // setTrouble records why the mount at dir keeps failing, or with nil that it does not.
@@ -66,12 +82,13 @@ func (m *Mounts) setTrouble(dir string, err error) {
 	}
 }
 
-// During calls serve, and unmounts everything when ctx ends or serve returns. The mounts need the server to save
+// During calls serve, and parks or unmounts everything when ctx ends or serve returns. The mounts need the server to save
 // their data, so the context passed to serve is cancelled only after they have finished. Call it once.
 func (m *Mounts) During(ctx context.Context, serve func(context.Context) error) error {
 	serving, saved := context.WithCancel(context.WithoutCancel(ctx))
 	ctx, end := context.WithCancel(ctx)
 	context.AfterFunc(ctx, func() {
+		m.stop.Store(new(keeper.StopOf(ctx)))
 		m.unmountAll(true)
 		m.running.Wait()
 		saved()
@@ -96,10 +113,13 @@ func (m *Mounts) unmountAll(final bool) {
 	}
 }
 
-// mountFiles starts the configured mount once, if this node is trusted. Otherwise it stops all mounts.
+// mountFiles starts the configured mount and those of the last process once, if this node is trusted. Otherwise it stops all mounts.
 func (l *Agent) mountFiles() {
 	if l.Trusted() {
-		l.mounting.Do(func() { l.Mounts.startConfigured(l.member.Name()) })
+		l.mounting.Do(func() {
+			l.Mounts.Restore(l.member.Name(), true)
+			l.Mounts.startConfigured(l.member.Name())
+		})
 		return
 	}
 	l.Mounts.unmountAll(false)
@@ -123,56 +143,139 @@ func (m *Mounts) MountConfigured(ctx context.Context) error {
 
 func (m *Mounts) startConfigured(node string) <-chan error {
 	c := &m.cfg.Fuse
-	return m.start(mount.Options{Server: node, Volume: c.Volume, Dir: c.Mount, Options: c.Options, AllowOther: c.AllowOther, Scale: m.cfg.Scale()})
+	return m.start(node, mounttab.Record{Request: mounttab.Request{Volume: c.Volume, Dir: c.Mount, Options: c.Options, AllowOther: c.AllowOther}}, mount.Options{})
 }
 
-// TakeOver replaces each of a server's in-process mounts with a session mount. It does so in the background, when
-// the mount is idle, because open files cannot move to a session. It returns the directories that the server
-// still serves.
-func (m *Mounts) TakeOver(own *mounts.Table) []string {
+// Restore starts the mounts of the last process that used a session, and with all also the others. It leaves the
+// configured one to MountConfigured, unless only this call knows that it is there.
+func (m *Mounts) Restore(node string, all bool) {
+	for _, r := range m.records.Load() {
+		m.mu.Lock()
+		running := m.stops[r.Dir] != nil
+		m.mu.Unlock()
+		switch {
+		case running || !r.Session && !all:
+		case m.isConfigured(r.Dir) && r.IsAttached():
+			c := &m.cfg.Fuse
+			r.Volume, r.Options, r.AllowOther = c.Volume, c.Options, c.AllowOther
+			m.start(node, r, mount.Options{})
+		case !m.isConfigured(r.Dir) && r.IsWanted():
+			m.start(node, r, mount.Options{})
+		default:
+			m.ended.Add(m.records, r)
+		}
+	}
+}
+
+func (m *Mounts) isConfigured(dir string) bool {
+	configured, err := filepath.Abs(m.cfg.Fuse.Mount)
+	return m.cfg.Fuse.Mount != "" && err == nil && dir == configured
+}
+
+// HasConfigured reports whether the mount at fuse.mount is running.
+func (m *Mounts) HasConfigured() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.ContainsFunc(slices.Collect(maps.Keys(m.stops)), m.isConfigured)
+}
+
+// TakeOver continues each of a server's in-process mounts through a session. A mount that cannot be parked is replaced in the
+// background instead, when it is idle. TakeOver returns the directories that the server still serves.
+func (m *Mounts) TakeOver(ctx context.Context, own *mounts.Table) []string {
+	node := forward.NodeName(&m.cfg.Cluster)
 	for _, o := range own.List() {
-		as, free := o.Request(), false
-		m.start(mount.Options{
-			Server: forward.NodeName(&m.cfg.Cluster), Volume: as.Volume, Dir: as.Dir, Options: as.Options, AllowOther: as.AllowOther, Scale: m.cfg.Scale(),
-			// The session is already open here, so the directory is unmounted only for an instant.
-			BeforeMount: func(ctx context.Context) (err error) {
-				for !free {
-					if free, err = own.Expire(as.Dir); err != nil || !free && clock.Sleep(ctx, clock.Real, mountIdle) != nil {
-						return errUnwanted
-					}
-				}
-				return nil
-			},
-		})
+		r, release := own.HandOver(ctx, o.Dir)
+		if release == nil {
+			m.replaceWhenIdle(node, own, o.Request())
+			continue
+		}
+		const patience = mounts.HandOverTimeout / 2
+		select {
+		case err := <-m.start(node, r, mount.Options{LocksKeptUntil: time.Now().Add(patience)}):
+			if err == nil {
+				release()
+				continue
+			}
+		case <-time.After(patience):
+		}
+		time.AfterFunc(patience, release) // the mount tries again
 	}
 	return own.Serving()
+}
+
+func (m *Mounts) replaceWhenIdle(node string, own *mounts.Table, req mounttab.Request) {
+	free := false
+	// The session is already open here, so the directory is unmounted only for an instant.
+	m.start(node, mounttab.Record{Request: req}, mount.Options{BeforeMount: func(ctx context.Context) (err error) {
+		for !free {
+			if free, err = own.Expire(req.Dir); err != nil || !free && clock.Sleep(ctx, clock.Real, mountIdle) != nil {
+				return errUnwanted
+			}
+		}
+		return nil
+	}})
 }
 
 // errUnwanted ends the attempts to make a mount that was unmounted meanwhile.
 var errUnwanted = errors.New("the mount is no longer wanted")
 
-// start serves a mount in the background, unless o.Dir is empty or already mounted. The channel receives the
-// result of the first attempt.
-func (m *Mounts) start(o mount.Options) <-chan error {
+// start serves the mount of r in the background, unless its directory is empty or already mounted. r.ID is that of an earlier
+// mount there, or "". The channel receives the result of the first attempt.
+func (m *Mounts) start(node string, r mounttab.Record, o mount.Options) <-chan error {
 	first := make(chan error, 1)
-	dir, err := filepath.Abs(o.Dir)
+	dir, err := filepath.Abs(r.Dir)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if o.Dir == "" || err != nil || m.closed || m.stops[dir] != nil {
-		first <- fsapi.Wrap(fsapi.Invalid, err, "find mount directory "+o.Dir)
+	if r.Dir == "" || err != nil || m.closed || m.stops[dir] != nil {
+		first <- fsapi.Wrap(fsapi.Invalid, err, "find mount directory "+r.Dir)
 		return first
 	}
-	ctx, stop := context.WithCancel(context.Background())
+	r.Dir = dir
+	o.Server, o.Node, o.Volume, o.Dir, o.Options, o.AllowOther = node, node, r.Volume, dir, r.Options, r.AllowOther
+	o.Scale, o.RestartTimeout = m.cfg.Scale(), m.cfg.Fuse.RestartTimeout
+	ctx, stop := context.WithCancel(keeper.WithStop(context.Background(), m.currentStop))
 	m.stops[dir] = stop
 	var once sync.Once
 	m.running.Go(func() {
 		defer stop()
-		m.serve(ctx, o, func(err error) { once.Do(func() { first <- err }) })
+		m.serveRecorded(ctx, r, o, func(err error) { once.Do(func() { first <- err }) })
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		delete(m.stops, dir)
 	})
 	return first
+}
+
+// currentStop returns the kind of the process's stop. A mount that is ended before that is not meant to return.
+func (m *Mounts) currentStop() keeper.Stop {
+	if stop := m.stop.Load(); stop != nil {
+		return *stop
+	}
+	return keeper.StopLasting
+}
+
+// serveRecorded is serve, and keeps the mount's record for the next process.
+func (m *Mounts) serveRecorded(ctx context.Context, r mounttab.Record, o mount.Options, tried func(error)) {
+	mounted, parked := false, false
+	o.Parked = func() { parked = true }
+	o.Mounted = func(id string) {
+		if mounted = true; r.ID != "" && r.ID != id {
+			m.ended.Add(m.records, r)
+		}
+		r.ID, r.Session, r.Configured, r.Until = id, true, m.isConfigured(r.Dir), 0
+		if err := m.records.Save(&r); err != nil {
+			m.log.Warn("a mount will not survive a restart", "dir", r.Dir, "err", err)
+		}
+	}
+	m.serve(ctx, o, tried)
+	switch {
+	case parked:
+		m.log.Info("the mount stays for the next start, and programs that use it wait", "dir", r.Dir, "timeout", o.RestartTimeout)
+	case mounted && m.currentStop() != keeper.StopLasting:
+		m.records.End(&r, o.RestartTimeout)
+	case mounted:
+		m.records.End(&r, 0)
+	}
 }
 
 // serve retries until the mount succeeds, calling tried with the result of each attempt, and then serves it. It
@@ -182,7 +285,7 @@ func (m *Mounts) serve(ctx context.Context, o mount.Options, tried func(error)) 
 	defer m.setTrouble(o.Dir, nil)
 	o.HasFailover, o.Embedded = func() bool { return true }, true
 	o.Places, o.Force = mount.InData(m.cfg.Data.Dir), m.serverEnded
-	for logged := ""; ; {
+	for logged, began := "", time.Now(); ; {
 		mounted := false
 		var noLeader atomic.Bool // status reports that by itself
 		route, err := forward.NewVolumeDialer(ctx, m.cfg.Data.Dir, o.Volume)
@@ -213,10 +316,10 @@ func (m *Mounts) serve(ctx context.Context, o mount.Options, tried func(error)) 
 		if tried(err); err.Error() != logged {
 			m.log.Warn("the files cannot be mounted now; trying again", "dir", o.Dir, "err", err)
 			logged = err.Error()
-		} else if !noLeader.Load() {
+		} else if !noLeader.Load() && time.Since(began) >= mountRetry {
 			m.setTrouble(o.Dir, err)
 		}
-		if clock.Sleep(ctx, clock.Real, mountRetry) != nil {
+		if clock.Sleep(ctx, clock.Real, min(firstMountRetry+time.Since(began)/8, mountRetry)) != nil {
 			return
 		}
 	}

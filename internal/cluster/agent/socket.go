@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/forward"
+	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
@@ -80,6 +81,8 @@ func (l *Agent) handler() http.Handler {
 		switch {
 		case l.replica != nil && !l.replica.witness || l.Trusted() || l.part.trusted():
 			mux.ServeHTTP(w, r)
+		case strings.HasPrefix(r.URL.Path, apiv1.Session.Path) && l.term.Load() == 0 && l.replica == nil && l.member.Role() == member.RoleFull:
+			rest.WriteError(w, fsapi.Errorf(fsapi.NoDevice, "node %s has not heard from the leader yet", l.member.Name())) // a mount waits
 		case strings.HasPrefix(r.URL.Path, apiv1.Session.Path):
 			rest.WriteError(w, fsapi.Errorf(fsapi.NotSupported,
 				"node %s does not have the keys: 'strake mount DIR --server URL' mounts the files here", l.member.Name()))

@@ -36,8 +36,8 @@ func Dial(ctx context.Context, dataDir string, readOnly bool) (net.Conn, error) 
 	dir := datadir.Layout{Path: dataDir}
 	fs := dir.FS()
 	state, merr := voter.OpenState(fs, dir.Voter())
-	if errors.Is(merr, fsapi.NotExist) { // it knows no other voters
-		return nil, err
+	if errors.Is(merr, fsapi.NotExist) {
+		return dialAsNonVoter(ctx, dir, readOnly, err)
 	}
 	if merr != nil {
 		return nil, errors.Join(err, merr)
@@ -65,6 +65,20 @@ func Dial(ctx context.Context, dataDir string, readOnly bool) (net.Conn, error) 
 	leader, merr := m.Forward(ctx, others, 0, member.ForwardedClient{Door: SocketPort})
 	if merr != nil {
 		return nil, fsapi.Errorf(fsapi.NoDevice, "%w", errors.Join(err, merr))
+	}
+	return client.UpgradeOn(ctx, leader, apiv1.SessionFor(readOnly).Path, api.SessionProtocol)
+}
+
+// dialAsNonVoter dials the voters that a node without the metadata has last heard of. It returns localErr, the error of the
+// node's own server, if that has refused, or if no voter accepts the node.
+func dialAsNonVoter(ctx context.Context, dir datadir.Layout, readOnly bool, localErr error) (net.Conn, error) {
+	m, err := member.OpenMembership(dir.FS(), dir.Cluster(), clock.Real)
+	if err != nil || errors.Is(localErr, fsapi.NotSupported) || m.Role() != member.RoleFull {
+		return nil, localErr
+	}
+	leader, err := m.Forward(ctx, m.LeaderAddresses(), 0, member.ForwardedClient{Door: SocketPort})
+	if err != nil {
+		return nil, localErr
 	}
 	return client.UpgradeOn(ctx, leader, apiv1.SessionFor(readOnly).Path, api.SessionProtocol)
 }

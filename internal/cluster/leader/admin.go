@@ -65,7 +65,6 @@ type AdminOptions struct {
 	Status      func(context.Context, api.Empty) (api.Status, error)
 	Problems    func(context.Context) ([]problem.Problem, error) // of the whole server
 	Ready       func() error                                     // why the server does not serve
-	Mounted     func() []string                                  // directories that the server has mounted
 	Create      func(context.Context) error                      // Server.Create
 
 	MayServe  func(context.Context) error           // why clients would not be served now; it confirms the majority
@@ -73,9 +72,9 @@ type AdminOptions struct {
 
 	// RaiseCopies gives the store a second copy if Autopilot.TwoCopies is true for the tier of its only one.
 	RaiseCopies func(context.Context) error
-	// HandOverMounts starts replacing the server's in-process mounts, as each becomes idle, with mounts that
-	// survive its restart. It returns those that are still in use, and does not wait.
-	HandOverMounts func() []string
+	// HandOverMounts replaces the server's in-process mounts with mounts that survive its restart. It returns those that can be
+	// replaced only once they are idle.
+	HandOverMounts func(context.Context) []string
 }
 
 // Admin implements the 'strake cluster' commands on the leader. It has no state of its own.

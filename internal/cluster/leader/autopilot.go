@@ -107,7 +107,10 @@ func (p *Autopilot) report(ctx context.Context, err error) {
 // chooseVoters adds the voters that are missing, or spreads them over more sites and racks.
 func (a *Admin) chooseVoters(ctx context.Context) error {
 	p := a.ns.Auto
-	mounted := a.o.HandOverMounts()
+	var mounted []string
+	if a.ns.Table.Rules().Automatic {
+		mounted = a.o.HandOverMounts(ctx)
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !a.ns.Table.Rules().ChoosesVoters() || p.converting {

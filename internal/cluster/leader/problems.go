@@ -18,6 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/units"
+	"github.com/strakefs/strake/internal/door/fuse/mounttab"
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
@@ -56,11 +57,15 @@ func (ns *Nodes) Problems(ctx context.Context) (out []problem.Problem) {
 	return out
 }
 
-// mountProblems reports the configured mounts that keep failing.
+// mountProblems reports the nodes' mounts that keep failing, and the bind mounts of those that have ended.
 func mountProblems(ns *Nodes) (out []problem.Problem) {
 	for _, p := range ns.Peers() {
-		if _, status, _, err := p.Status(); err == nil && len(status.MountTrouble) > 0 {
-			name := ns.Member(p.Number).Name
+		_, status, _, err := p.Status()
+		if err != nil {
+			continue
+		}
+		name := ns.Member(p.Number).Name
+		if out = append(out, mounttab.DeadBindProblems(status.DeadBinds, "on node "+name+", ")...); len(status.MountTrouble) > 0 {
 			out = append(out, problem.New("node_mount", problem.Warning, name, "node %s cannot mount %s", name, strings.Join(status.MountTrouble, "; ")).
 				WithAdvice("Remove the cause on that node, or change its fuse.mount. Strake tries again every few seconds."))
 		}

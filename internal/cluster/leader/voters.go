@@ -41,6 +41,11 @@ func (a *Admin) setVoters(ctx context.Context, req api.ClusterVoters) (out api.C
 	if err := rest.Confirm(ctx, voterLosses(a.ns.Table.Members(), len(want))...); err != nil {
 		return out, err
 	}
+	if mounted := a.o.HandOverMounts(ctx); len(mounted) > 0 {
+		return out, fsapi.Errorf(fsapi.Busy, "the files are mounted at %s by this server, and that mount would not survive a failover: "+
+			"run %s, then this again. What the configuration mounts comes back by itself, the rest by 'strake mount'", mounted[0],
+			shell.Inline("strake umount %s", mounted[0]))
+	}
 	rules := a.ns.Table.Rules()
 	var alone []string
 	if !rules.Automatic { // an automatic cluster adds second copies by itself
@@ -84,15 +89,10 @@ func (a *Admin) namedVoters(names []string) (want []member.Member, err error) {
 		}
 		want = append(want, m)
 	}
-	mounted := a.o.Mounted()
 	switch {
 	case len(want)%2 == 0 || len(want) == 1 && a.term == nil:
 		return nil, fsapi.Errorf(fsapi.Invalid, "name three nodes, or five: three voters survive one failure, five survive two. "+
 			"An even number survives no more than the odd number below it")
-	case a.term == nil && len(mounted) > 0:
-		return nil, fsapi.Errorf(fsapi.Busy, "the files are mounted at %s by this server, and that mount would not survive a failover: "+
-			"run %s, then this again. What the configuration mounts comes back by itself, the rest by 'strake mount'", mounted[0],
-			shell.Inline("strake umount %s", mounted[0]))
 	case !slices.Contains(numbersOf(want), self.NodeID):
 		return nil, fsapi.Errorf(fsapi.Invalid, "%s is the leader: name it, too, or make another node the leader first, with 'strake cluster move'", self.Name)
 	case witnesses(want)*2 > len(want):

@@ -100,6 +100,8 @@ type NodeStatus struct {
 	Delayed []fsapi.DriveID `json:"delayed,omitempty"`
 	// MountTrouble says why the node's configured mounts keep failing.
 	MountTrouble []string `json:"mount_trouble,omitempty"`
+	// DeadBinds describes the bind mounts on the node whose mount has ended.
+	DeadBinds []string `json:"dead_binds,omitempty"`
 	// Witness is set if the node votes but cannot lead.
 	Witness bool `json:"witness,omitempty"`
 	Features

@@ -1,6 +1,7 @@
 package docker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/url"
@@ -79,8 +80,9 @@ func (d *Driver) via(ctx context.Context) (string, error) {
 	return kernelmount.NFS, err
 }
 
-// mountFUSE bind-mounts the directory of a Docker volume out of a FUSE mount of its Strake volume. A client
-// process serves that mount if the server is remote or has failover. Otherwise the server does.
+// mountFUSE bind-mounts the directory of a Docker volume out of a FUSE mount of its Strake volume. That is one
+// that the local server has anyway, if it suits. Otherwise a client process serves it if the server is remote or has
+// failover, or else the server does.
 func (d *Driver) mountFUSE(ctx context.Context, p location, at string) error {
 	var err error
 	useClient := d.o.Remote.Server != ""
@@ -88,8 +90,13 @@ func (d *Driver) mountFUSE(ctx context.Context, p location, at string) error {
 		useClient, err = d.o.Client.HasFailover(ctx)
 	}
 	var from string
+	if err == nil && d.o.Remote.Server == "" {
+		from, err = d.existingMount(ctx, p.volume)
+	}
 	switch {
 	case err != nil:
+	case from != "":
+		err = fusemount.Show(from, p.path, at)
 	case useClient:
 		err = d.remote.Show(ctx, p.volume, p.path, at)
 	default:
@@ -101,6 +108,26 @@ func (d *Driver) mountFUSE(ctx context.Context, p location, at string) error {
 		return fsapi.Errorf(fsapi.KindOf(err), "volume %s, which is %s of the Strake volume %s: %w", p.name, p.path, p.volume, err)
 	}
 	return nil
+}
+
+// existingMount returns a mount of a Strake volume that the local server has made for somebody else, or "". It also returns
+// "" while containers use a mount of the plugin's own, since all must have the same.
+func (d *Driver) existingMount(ctx context.Context, volume string) (string, error) {
+	own := func(m mountinfo.Mount) bool {
+		return m.Type == fusemount.Type && within(m.At, filepath.Join(d.o.Mounts, volumesDir)) && filepath.Base(m.At) == url.PathEscape(volume) && d.probe.Alive(m.At)
+	}
+	if slices.ContainsFunc(mountinfo.Table("self"), own) {
+		return "", nil
+	}
+	byDefault, err := client.Invoke(ctx, d.o.Client, apiv1.ShowVolume, api.Named{})
+	if err != nil {
+		return "", err
+	}
+	isVolume := func(name string) bool { return cmp.Or(name, byDefault.Name) == cmp.Or(volume, byDefault.Name) }
+	if dir := fusemount.ServerMount(filepath.Join(d.o.Host, d.o.Remote.Data), d.o.Host, isVolume); dir != "" && d.probe.Alive(dir) {
+		return dir, nil
+	}
+	return "", nil
 }
 
 // sharedMount returns the local server's mount of a Strake volume, and requests one if none is alive.
@@ -167,8 +194,8 @@ func (d *Driver) releaseShared(ctx context.Context, source string) {
 	used := func(m mountinfo.Mount) bool {
 		return m.Type == fusemount.Type && m.Source == source && !strings.Contains(m.At, "/"+volumesDir+"/")
 	}
-	usedIn := func(t fusemount.Tenant) bool { return slices.ContainsFunc(t.Table, used) }
-	if slices.ContainsFunc(own, used) || slices.ContainsFunc(fusemount.Tenants(), usedIn) {
+	usedIn := func(t mountinfo.Namespace) bool { return slices.ContainsFunc(t.Table, used) }
+	if slices.ContainsFunc(own, used) || slices.ContainsFunc(mountinfo.Others(), usedIn) {
 		return
 	}
 	req := api.MountReq{Dir: filepath.Join(d.hostMounts, volumesDir, filepath.Base(dir))}
@@ -183,8 +210,8 @@ func (d *Driver) releaseShared(ctx context.Context, source string) {
 }
 
 // containersUsing returns the mount namespaces that have mounted the same directory as m.
-func (d *Driver) containersUsing(m mountinfo.Mount) (list []fusemount.Tenant) {
-	for _, t := range fusemount.Tenants() {
+func (d *Driver) containersUsing(m mountinfo.Mount) (list []mountinfo.Namespace) {
+	for _, t := range mountinfo.Others() {
 		if slices.ContainsFunc(t.Table, func(o mountinfo.Mount) bool { return o.Same(m) && !d.isPluginMount(o.At) }) {
 			list = append(list, t)
 		}
@@ -223,7 +250,7 @@ func (d *Driver) repair(ctx context.Context, name string) error {
 		return nil // its last container has ended meanwhile
 	}
 	var errs []error
-	for _, t := range fusemount.Tenants() {
+	for _, t := range mountinfo.Others() {
 		errs = append(errs, d.repairContainer(t, m, at))
 	}
 	d.repaired[name] = m.Dev // even after an error, which a retry would only repeat
@@ -232,7 +259,7 @@ func (d *Driver) repair(ctx context.Context, name string) error {
 
 // repairContainer replaces a container's dead mounts of a volume with the live mount m. They show the same
 // directory as m, but have another device number.
-func (d *Driver) repairContainer(t fusemount.Tenant, m mountinfo.Mount, at string) error {
+func (d *Driver) repairContainer(t mountinfo.Namespace, m mountinfo.Mount, at string) error {
 	var done []string
 	for _, o := range t.Table {
 		if !o.Same(m) || d.isPluginMount(o.At) || slices.Contains(done, o.At) {
