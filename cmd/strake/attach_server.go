@@ -32,10 +32,7 @@ import (
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/memory"
-	"github.com/strakefs/strake/internal/core/mountinfo"
-	"github.com/strakefs/strake/internal/door/fuse"
 	"github.com/strakefs/strake/internal/door/fuse/keeper"
-	"github.com/strakefs/strake/internal/door/localmount"
 	"github.com/strakefs/strake/internal/transport/discovery"
 )
 
@@ -82,7 +79,7 @@ func (c *mountCmd) attach(g *globals, server string) error {
 		Server: name, HasFailover: func() bool { return server == "" || len(at.snapshot()) > 1 }, Volume: c.Volume,
 		Dir: c.Dir, Options: c.Options, AllowOther: mayAllowOther(os.Getuid()),
 		ServersChanged: at.requestRefresh, Scale: c.limitMemory(), Places: g.spoolPlaces(), User: c.User,
-		RestartTimeout: fuse.DefaultRestartTimeout, Replace: c.Replace,
+		RestartTimeout: mount.DefaultRestartTimeout, Replace: c.Replace,
 		Dial: func(ctx context.Context, readOnly bool) (net.Conn, error) {
 			conn, err := at.Upgrade(client.ForVolume(ctx, c.Volume), apiv1.SessionFor(readOnly).Path, api.SessionProtocol)
 			if fsapi.KindOf(err) == fsapi.Access && !readOnly {
@@ -405,11 +402,7 @@ func lastError(log io.ReadSeeker) string {
 }
 
 // removeParked unmounts dir if its server has stopped and left it mounted. It reports whether it did.
-func removeParked(dir string) bool {
-	table := mountinfo.Table("self")
-	there, _ := mountinfo.At(table, mountinfo.Resolve(table, dir))
-	return there.Strake() && localmount.Prepare(dir) == nil
-}
+func removeParked(dir string) bool { return mount.RemoveParked(dir) }
 
 // attached reports whether attach has mounted dir, and its process still runs.
 func attached(dir string) bool { return mount.Running(dir) }

@@ -161,8 +161,8 @@ var layers = []layer{
 	{pkg: "door/export", imports: "vfs auth/access"},
 	{pkg: "door/roam", imports: "vfs"},
 	{pkg: "door/session", imports: "vfs vfs/message transport/rpc auth/access"},
-	{pkg: "door/fuse", imports: "vfs core/osfs transport/fuseconn door/fuse/plain"},
-	{pkg: "door/localmount", imports: "vfs vfs/remote core/osfs door/fuse door/nfs door/export transport/oncrpc transport/stream"}, // chooses between two
+	{pkg: "door/fuse", imports: "vfs core/osfs transport/fuseconn door/fuse/keeper door/fuse/mountstate door/fuse/plain"},
+	{pkg: "door/localmount", imports: "vfs vfs/remote core/osfs door/fuse door/fuse/keeper door/nfs door/export transport/oncrpc transport/stream"}, // chooses between two
 	{pkg: "door/nfs", imports: "door/nfs/* door/export door/roam vfs transport/wire/* transport/oncrpc"},
 	{pkg: "door/nfs/fsal", imports: "door/export door/roam vfs transport/wire/* transport/oncrpc"},
 	{pkg: "door/nfs/acl", imports: "vfs transport/wire/nfs4"},
@@ -176,13 +176,16 @@ var layers = []layer{
 	{pkg: "door/nbd", imports: "door/roam transport/window transport/stream transport/wire/nbd vfs vfs/disk"},
 	{pkg: "door/*", imports: "door/httpdoor door/export door/roam transport/window transport/stream vfs transport/wire/* transport/oncrpc auth/iam auth/access auth/audit door/thumbnail"},
 	{pkg: "door/fuse/plain", imports: "vfs"},
-	{pkg: "door/fuse/mounts", imports: "vfs door/fuse door/localmount core/config"},
+	{pkg: "door/fuse/mountstate", imports: "transport/fuseconn"},
+	{pkg: "door/fuse/keeper", imports: "transport/fuseconn door/fuse/mountstate"},
+	{pkg: "door/fuse/mounttab"},
+	{pkg: "door/fuse/mounts", imports: "vfs door/fuse door/fuse/keeper door/fuse/mounttab door/localmount core/config"},
 
 	// Programs beside a server.
 	{pkg: "client"},
 	{pkg: "client/kernelmount", imports: "transport/oncrpc transport/wire/*"},
 	{pkg: "client/connection", imports: "client client/launchd auth/pairing"},
-	{pkg: "client/fusemount"},
+	{pkg: "client/fusemount", imports: "door/fuse/mounttab"},
 	{pkg: "client/launchd"},
 	{pkg: "client/transfer", imports: "client client/exclude vfs core/osfs"},
 	{pkg: "client/exclude"},
@@ -193,7 +196,7 @@ var layers = []layer{
 	{pkg: "client/validate"},
 	{pkg: "client/volumepath", imports: "client"},
 	{pkg: "client/mountpoint", imports: "client client/transfer door/localmount"},
-	{pkg: "client/mount", imports: "client door/fuse door/localmount transport/stream vfs vfs/remote vfs/offline core/osfs"},
+	{pkg: "client/mount", imports: "client door/fuse door/fuse/keeper door/localmount transport/stream vfs vfs/remote vfs/offline core/osfs"},
 	{pkg: "client/manual", imports: "core/config"},
 	{pkg: "client/topscreen"},
 
@@ -246,7 +249,7 @@ var layers = []layer{
 	{pkg: "./client", imports: "client"},
 
 	// Wiring and tests.
-	{pkg: "cmd/*", imports: "daemon ops/extract store/datadir store/recovery cluster/agent cluster/forward cluster/locate client client/* client/plugin/* core/config core/sandbox transport/discovery"},
+	{pkg: "cmd/*", imports: "daemon ops/extract store/datadir store/recovery cluster/agent cluster/forward cluster/locate client client/* client/plugin/* core/config core/sandbox door/fuse/keeper transport/discovery"},
 	{pkg: "daemon", any: true}, // wires everything: the only one
 	{pkg: "archtest", support: true},
 	{pkg: "test/*", any: true, support: true},

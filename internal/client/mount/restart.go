@@ -16,6 +16,16 @@ import (
 	"github.com/strakefs/strake/internal/vfs/remote"
 )
 
+// DefaultRestartTimeout is a value for Options.RestartTimeout that covers an upgrade, and a start after a crash.
+const DefaultRestartTimeout = 2 * time.Minute
+
+// RemoveParked unmounts dir if a stopped process has left it mounted. It reports whether it did.
+func RemoveParked(dir string) bool {
+	table := mountinfo.Table("self")
+	there, _ := mountinfo.At(table, mountinfo.Resolve(table, dir))
+	return there.Strake() && localmount.Prepare(dir) == nil
+}
+
 // resumeTimeout bounds the reopening of a parked mount's files. The server keeps their locks for a little longer.
 const resumeTimeout = 25 * time.Second
 

@@ -189,16 +189,16 @@ func (m *Mounts) TakeOver(ctx context.Context, own *mounts.Table) []string {
 			m.replaceWhenIdle(node, own, o.Request())
 			continue
 		}
-		const patience = mounts.HandOverTimeout / 2
+		const timeout = mounts.HandOverTimeout / 2
 		select {
-		case err := <-m.start(node, r, mount.Options{LocksKeptUntil: time.Now().Add(patience)}):
+		case err := <-m.start(node, r, mount.Options{LocksKeptUntil: time.Now().Add(timeout)}):
 			if err == nil {
 				release()
 				continue
 			}
-		case <-time.After(patience):
+		case <-time.After(timeout):
 		}
-		time.AfterFunc(patience, release) // the mount tries again
+		time.AfterFunc(timeout, release) // the mount tries again
 	}
 	return own.Serving()
 }

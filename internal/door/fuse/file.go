@@ -388,7 +388,7 @@ func (r *raw) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	if f.flags&vfs.OpenWrite != 0 {
 		r.publish(&in.InHeader, 0)
 	}
-	if err = cmp.Or(err, f.takeOwedError()); err == nil {
+	if err = cmp.Or(err, f.takePendingError()); err == nil {
 		return fuse.Status(f.pageErrno.Swap(0))
 	}
 	if fsapi.KindOf(err) == fsapi.Interrupted { // many programs take EINTR from close(2) for a success
@@ -424,7 +424,7 @@ func (r *raw) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 		r.unsynced.synced(point)
 	}
 	if err == nil || f.failure() != nil {
-		err = cmp.Or(r.unsynced.takeLoss(f.ino), f.takeOwedError(), err)
+		err = cmp.Or(r.unsynced.takeLoss(f.ino), f.takePendingError(), err)
 	}
 	if fsapi.KindOf(err) == fsapi.Lost { // Samba syncs before it closes, and checks only the close
 		f.pageErrno.Store(int32(syscall.EIO))

@@ -57,7 +57,7 @@ func (u *unsyncedFiles) breakInheritedHandles() {
 			return
 		}
 		if loss.Value.Traits.Or(mountstate.UnsyncedWasOpen); f.appends {
-			f.slot.Value.Traits.Or(mountstate.HandleOwesError)
+			f.slot.Value.Traits.Or(mountstate.HandleErrorPending)
 		} else {
 			f.breakOff(mountstate.HandleBroken)
 		}
@@ -105,11 +105,11 @@ func (u *unsyncedFiles) takeLoss(ino fsapi.Ino) error {
 	if loss == nil {
 		return nil
 	}
-	told := loss.Value.Traits.Or(mountstate.UnsyncedReported)&mountstate.UnsyncedReported != 0
+	reported := loss.Value.Traits.Or(mountstate.UnsyncedReported)&mountstate.UnsyncedReported != 0
 	if !u.hasWitness(&loss.Value) {
 		u.endLossLocked(ino)
 	}
-	if told {
+	if reported {
 		return nil
 	}
 	return errWritesLost
@@ -144,10 +144,10 @@ func (u *unsyncedFiles) checkWhole(ctx context.Context, c *fsapi.Cred, dir fsapi
 	return nil
 }
 
-// takeOwedError returns the error that a handle has for its next fsync or close, or nil.
-func (f *fileHandle) takeOwedError() error {
-	if traits := &f.slot.Value.Traits; traits.Load()&mountstate.HandleOwesError != 0 {
-		traits.And(^uint32(mountstate.HandleOwesError))
+// takePendingError returns the error that a handle has for its next fsync or close, or nil.
+func (f *fileHandle) takePendingError() error {
+	if traits := &f.slot.Value.Traits; traits.Load()&mountstate.HandleErrorPending != 0 {
+		traits.And(^uint32(mountstate.HandleErrorPending))
 		return errWritesLost
 	}
 	return nil

@@ -7,9 +7,6 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// DefaultRestartTimeout is a value for Restart.Timeout that covers an upgrade, and a start after a crash.
-const DefaultRestartTimeout = 2 * time.Minute
-
 // Restart configures how a mount passes from one process to the next.
 type Restart struct {
 	// Timeout is how long programs wait for the next process. With 0 the mount ends with this one, and the other fields

@@ -72,8 +72,8 @@ const (
 	HandleBroken
 	// HandleFenced also refuses the kernel's dirty pages, because another client may have the lock.
 	HandleFenced
-	// HandleOwesError fails the next fsync or close.
-	HandleOwesError
+	// HandleErrorPending fails the next fsync or close.
+	HandleErrorPending
 )
 
 // Lock is a byte-range lock or an flock.
