@@ -28,7 +28,7 @@ func init() {
 		runFsyncHelper()
 		os.Exit(0)
 	case keeper.Name:
-		keeper.Main(keeper.Hooks{Dying: Dying, ExitsWithFailure: exitsWithFailure, Abort: abortDevice})
+		keeper.Main(keeper.Hooks{Dying: Dying, ExitsWithFailure: exitsWithFailure, IsForkOf: isForkOf, Abort: abortDevice})
 		os.Exit(0)
 	}
 }

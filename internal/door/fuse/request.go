@@ -172,6 +172,9 @@ func abandonsClose(pid uint32) bool {
 // exitsWithFailure reports whether a thread has begun to exit by a signal, or with a code other than 0.
 func exitsWithFailure(pid uint32) bool {
 	const flagsField, exitCodeField, firstField, pfExiting = 9, 52, 3, 4 // proc_pid_stat(5)
+	if status, _ := statusOf(pid); status["VmSize"] != "" { // it does not exit, and reading stat would wait for its execve(2)
+		return false
+	}
 	stat := procFile(pid, "stat")
 	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
 	if len(fields) <= exitCodeField-firstField {
@@ -196,6 +199,13 @@ func Descends(pid, process uint32) bool {
 		pid = uint32(parent)
 	}
 	return false
+}
+
+// isForkOf reports whether a thread is a child of another thread's process, and still runs the same program.
+func isForkOf(child, thread uint32) bool {
+	c, _ := statusOf(child)
+	t, ok := statusOf(thread)
+	return ok && c["PPid"] == t["Tgid"] && c["Name"] == t["Name"]
 }
 
 // procFile returns the content of /proc/PID/NAME, or "" if it cannot be read.

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Queue holds the requests of a connection that nobody serves, so that some can be failed. The kernel alone would not let
+// Queue holds the requests of a connection that nobody serves, so that some can be answered. The kernel alone would not let
 // a killed program end if its request had been read before, or if it had to close a file. A Queue is not safe for
 // concurrent use, and needs Settings.CanResend.
 type Queue struct {
@@ -21,6 +21,8 @@ type Queue struct {
 type Waiting struct {
 	PID         uint32 // of the calling thread; 0: the kernel, or another PID namespace
 	Interrupted bool   // the thread has got a signal
+	// Handle and LockOwner are set if IsClose.
+	Handle, LockOwner uint64
 
 	unique uint64
 	opcode uint32
@@ -65,20 +67,23 @@ func (q *Queue) Fill() {
 			if i := slices.IndexFunc(q.waiting, func(w Waiting) bool { return w.unique == id }); i >= 0 {
 				q.waiting[i].Interrupted = true
 			}
+		case h.Opcode == opFlush:
+			f := in[fuse.FlushIn](&r)
+			q.waiting = append(q.waiting, Waiting{PID: h.Pid, Handle: f.Fh, LockOwner: f.LockOwner, unique: h.Unique, opcode: h.Opcode})
 		case !needsNoReply(h.Opcode):
 			q.waiting = append(q.waiting, Waiting{PID: h.Pid, unique: h.Unique, opcode: h.Opcode})
 		}
 	}
 }
 
-// Fail calls decide for each request, oldest first, and fails those for which it returns an errno other than 0.
-func (q *Queue) Fail(decide func(*Waiting) unix.Errno) {
+// Answer calls decide for each request, oldest first, and replies with errno if now is set. Only a close may get 0.
+func (q *Queue) Answer(decide func(*Waiting) (errno unix.Errno, now bool)) {
 	q.waiting = slices.DeleteFunc(q.waiting, func(w Waiting) bool {
-		errno := decide(&w)
-		if errno != 0 {
+		errno, now := decide(&w)
+		if now {
 			_ = q.c.send(bytesOf(&fuse.OutHeader{Length: uint32(outHeaderSize), Status: -int32(errno), Unique: w.unique})) // the connection may have ended
 		}
-		return errno != 0
+		return now
 	})
 }
 

@@ -247,6 +247,7 @@ func removeUnusedSocket(dev uint64) {
 // Take returns the parked connection with a device number, which the caller must Keep, Park or Close. It returns
 // fsapi.NotExist if this user has no keeper for it, and fsapi.Busy if another process serves it.
 func Take(dev uint64, log *slog.Logger) (*Connection, error) {
+	closeInherited(dev)
 	conn, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: socketPath(dev), Net: "unix"})
 	if err != nil {
 		return nil, fsapi.Errorf(fsapi.NotExist, "no process keeps the mount")

@@ -34,6 +34,8 @@ const (
 type Hooks struct {
 	// Dying reports whether a thread has been killed, and ExitsWithFailure whether it has begun an exit with a code other than 0.
 	Dying, ExitsWithFailure func(pid uint32) bool
+	// IsForkOf reports whether a thread is a child of another thread's process, and has not begun another program.
+	IsForkOf func(child, thread uint32) bool
 	// Abort ends the connection with a device number, whoever has its descriptor.
 	Abort func(dev uint64) error
 }
@@ -173,7 +175,7 @@ func (p *process) park() bool {
 		return !p.ownerIsStuck() && (!ownerIsGone || !p.ending)
 	}
 	p.queue.Fill()
-	p.failAbandoned()
+	p.answerUrgent()
 	return !ownerIsGone || !p.ending
 }
 
@@ -184,20 +186,27 @@ func (p *process) ownerIsStuck() bool {
 	return p.owner >= 0 && zombie && time.Since(p.deadSince) >= stuckAfter
 }
 
-// failAbandoned fails the requests whose callers have given up, and one that may block a stuck owner.
-func (p *process) failAbandoned() {
+// answerUrgent answers the requests that must not wait for the next owner: closes that have nothing to do, those whose
+// callers have given up, and one that may block a stuck owner.
+func (p *process) answerUrgent() {
 	stuck := p.ownerIsStuck()
-	p.queue.Fail(func(w *fuseconn.Waiting) unix.Errno {
+	var closes *idleCloses
+	p.queue.Answer(func(w *fuseconn.Waiting) (unix.Errno, bool) {
+		if w.IsClose() && closes == nil {
+			closes = readIdleCloses(p.state)
+		}
 		switch {
+		case w.IsClose() && closes.has(w, p.IsForkOf):
+			return 0, true
 		case w.IsClose() && (p.Dying(w.PID) || p.ExitsWithFailure(w.PID)):
-			return unix.EIO
+			return unix.EIO, true
 		case w.Interrupted && (w.IsLockWait() || p.Dying(w.PID)):
-			return unix.EINTR
+			return unix.EINTR, true
 		case stuck && w.MayHoldKernelLock():
 			stuck = false
-			return unix.ECONNABORTED
+			return unix.ECONNABORTED, true
 		}
-		return 0
+		return 0, false
 	})
 }
 

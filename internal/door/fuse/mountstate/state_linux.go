@@ -167,7 +167,8 @@ func createFile() (*os.File, error) {
 	return os.NewFile(uintptr(fd), "mount state"), nil
 }
 
-// Open maps the State that another process has made, and owns f. No other process may be using it.
+// Open maps the State that another process has made, and owns f. Only one process at a time may change the State, and it
+// must have opened it after the last change by another.
 func Open(f *os.File) (*State, error) {
 	s, mem, err := mapExisting(f)
 	if err == nil {
@@ -176,9 +177,12 @@ func Open(f *os.File) (*State, error) {
 	return s, err
 }
 
-// Observe is Open for a process that uses only the Header and File, so another may be using the rest.
+// Observe is Open for a process that uses only the Header and File, and reads the tables while no other changes them.
 func Observe(f *os.File) (*State, error) {
-	s, _, err := mapExisting(f)
+	s, mem, err := mapExisting(f)
+	if err == nil {
+		s.attachTables(mem)
+	}
 	return s, err
 }
 
@@ -207,18 +211,20 @@ func mapState(f *os.File, fd, flags int) (*State, []byte, error) {
 
 // attach divides the memory after the header.
 func (s *State) attach(mem []byte) {
-	mem = mem[headerBytes:]
-	cut := func(n int) (area []byte) {
-		area, mem = mem[:n], mem[n:]
-		return area
-	}
+	s.attachTables(mem)
 	s.Requests.attach(&s.requests)
-	s.Handles.attach(cut(tableBytes), &s.tableEnds[0])
-	s.Locks.attach(cut(tableBytes), &s.tableEnds[1])
-	s.Unsynced.attach(cut(tableBytes), &s.tableEnds[2])
-	s.Entries.attach(cut(entriesBytes), &s.rings[0])
-	s.Names.attach(cut(namesBytes), &s.rings[1])
-	s.Writes.attach(cut(MaxWritesBytes), &s.rings[2])
+	rings := mem[headerBytes+3*tableBytes:]
+	s.Entries.attach(rings, &s.rings[0])
+	s.Names.attach(rings[entriesBytes:], &s.rings[1])
+	s.Writes.attach(rings[entriesBytes+namesBytes:], &s.rings[2])
+}
+
+// attachTables changes nothing in mem.
+func (s *State) attachTables(mem []byte) {
+	tables := mem[headerBytes:]
+	s.Handles.attach(tables[:tableBytes], &s.tableEnds[0])
+	s.Locks.attach(tables[tableBytes:2*tableBytes], &s.tableEnds[1])
+	s.Unsynced.attach(tables[2*tableBytes:3*tableBytes], &s.tableEnds[2])
 }
 
 // File returns the memory file, for another process, or nil.
