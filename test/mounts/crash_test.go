@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/strakefs/strake/internal/client/fusemount"
 	"github.com/strakefs/strake/test/harness"
 )
 
@@ -62,13 +63,14 @@ func TestCrashReportsLostWrites(t *testing.T) {
 	appender, err := os.OpenFile(s.mnt+"/appended", os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
 	must(t, err)
 	defer appender.Close()
-	must(t, os.WriteFile(s.mnt+"/closed", nil, 0o644))
+	temporary := open(t, s.mnt, "temporary", 0)
 	for _, f := range []*os.File{writer, appender, intact} {
 		write(t, f, "synced")
 		must(t, f.Sync())
 	}
 	_, err = writer.WriteAt(lost, 0)
-	must(t, errors.Join(err, os.WriteFile(s.mnt+"/closed", lost, 0o644)))
+	must(t, err)
+	write(t, temporary, string(lost))
 	write(t, appender, string(lost))
 	wantFile(t, writer.Name(), string(lost)) // the kernel has its pages now
 	s.restart(syscall.SIGKILL)
@@ -88,13 +90,10 @@ func TestCrashReportsLostWrites(t *testing.T) {
 	write(t, appender, " and more")
 	must(t, appender.Sync())
 	wantFile(t, appender.Name(), "synced and more")
-	wantEIO("the rename of a closed file", os.Rename(s.mnt+"/closed", s.mnt+"/final"))
+	wantEIO("the rename to a final name", os.Rename(temporary.Name(), s.mnt+"/final"))
 	must(t, intact.Sync())
-	top, err := os.Open(s.mnt)
-	must(t, err)
-	defer top.Close()
-	wantEIO("the barrier", top.Sync())
-	must(t, top.Sync())
+	wantEIO("the barrier", fusemount.SyncTop(t.Context(), s.mnt))
+	must(t, fusemount.SyncTop(t.Context(), s.mnt))
 
 	wantEIO("close of the writer", writer.Close())
 	harness.Eventually(t, "the file can be used again", func() error { // close does not wait for the release
@@ -185,4 +184,37 @@ func TestCrashKeepsOtherDoorsChanges(t *testing.T) {
 	s.restart(syscall.SIGKILL)
 	wantFile(t, s.mnt+"/file", "later")
 	wantFile(t, other+"/file", "later")
+}
+
+// The changes of two mounts are repeated in the order in which they were made.
+func TestCrashKeepsOrderOfMounts(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "")
+	a, b := s.mnt, s.dir+"/other"
+	s.run("mount", b)
+	must(t, errors.Join(os.Mkdir(a+"/old", 0o755), os.Mkdir(a+"/journal", 0o755), fusemount.SyncTop(t.Context(), a)))
+	must(t, errors.Join(os.Mkdir(a+"/first", 0o755), os.Remove(b+"/journal"), os.Remove(b+"/old"), os.Rename(a+"/first", a+"/old"),
+		os.Mkdir(b+"/old/second", 0o755), os.Mkdir(a+"/old/second/third", 0o755)))
+	s.restart(syscall.SIGKILL)
+	for _, dir := range []string{a, b} {
+		must(t, fusemount.SyncTop(t.Context(), dir))
+		if found, err := filepath.Glob(dir + "/[a-z]*"); err != nil || len(found) != 1 {
+			t.Errorf("%s has %q (%v), want only old", dir, found, err)
+		}
+		_, err := os.Stat(dir + "/old/second/third")
+		must(t, err)
+	}
+}
+
+// With ack=async, fsync stores nothing. A program that outlives the crash must not find older content all the same.
+func TestCrashKeepsAsyncWrites(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "")
+	s.run("policy", "set", "/", "ack=async")
+	f := open(t, s.mnt, "file", 0)
+	must(t, fusemount.SyncTop(t.Context(), s.mnt))
+	write(t, f, "new")
+	must(t, f.Sync())
+	s.restart(syscall.SIGKILL)
+	wantContent(t, f, "new")
 }

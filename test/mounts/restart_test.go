@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -226,7 +227,7 @@ func TestServerInheritsOpenFile(t *testing.T) {
 		write(t, f, "x")
 		s.end(signal)
 		cmd := s.command()
-		cmd.ExtraFiles, cmd.Dir = []*os.File{f}, s.mnt
+		cmd.ExtraFiles = []*os.File{f}
 		must(t, s.server.Restart(cmd))
 	}
 	must(t, f.Close())
@@ -281,6 +282,7 @@ func TestCallsFailAfterTimeout(t *testing.T) {
 			t.Parallel()
 			s := newSite(t, `restart_timeout = "1s"`)
 			f, keeper := open(t, s.mnt, "file", 0), s.keeper()
+			must(t, f.Sync())
 			s.end(signal)
 			if _, err := f.WriteString("late"); err == nil {
 				t.Error("a write succeeds without a server")
@@ -317,6 +319,18 @@ func TestWaitingProgramCanBeKilled(t *testing.T) {
 	}
 }
 
+// The only unlock that the kernel sends for a byte-range lock is the close, which the keeper answers.
+func TestCloseWithoutServerReleasesLock(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "")
+	kept, closed := open(t, s.mnt, "file", 0), open(t, s.mnt, "file", 0)
+	must(t, unix.FcntlFlock(kept.Fd(), unix.F_SETLK, &unix.Flock_t{Type: unix.F_WRLCK}))
+	s.end(syscall.SIGTERM)
+	must(t, closed.Close())
+	s.start()
+	must(t, lockOpenFile(open(t, s.mnt, "file", 0), 0, 0))
+}
+
 // Mounts that a command has made are there after a restart, or the status says why not.
 func TestFurtherMountsReturn(t *testing.T) {
 	t.Parallel()
@@ -332,6 +346,14 @@ func TestFurtherMountsReturn(t *testing.T) {
 
 	s.end(syscall.SIGTERM)
 	must(t, errors.Join(os.Remove(blocked), os.WriteFile(blocked, nil, 0o644)))
+	taken, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	defer taken.Close()
+	failing := s.command()
+	failing.Args[slices.Index(failing.Args, "off")] = taken.Addr().String()
+	if out, err := failing.CombinedOutput(); err == nil {
+		t.Fatalf("a server has started on a port that is taken: %s", out)
+	}
 	s.start()
 	wantFile(t, kept+"/file", "text")
 	if err := os.Mkdir(kept+"/new", 0o755); !errors.Is(err, unix.EROFS) {

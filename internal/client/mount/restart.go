@@ -121,10 +121,11 @@ func (m *remoteMount) describeRestart(ctx context.Context, o *fuse.Restart) erro
 func (m *remoteMount) resume(ctx context.Context, parked localmount.Parked, local *localmount.Options) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), resumeTimeout) // a stop must not break the files
 	defer cancel()
-	server, err := parked.Resume(ctx, *local)
+	server, err := parked.Resume(*local)
 	if err != nil {
 		m.log.Warn("a mount from before the restart cannot be continued: programs that still use it get errors", "dir", m.rec.Dir, "err", err)
 	} else {
+		localmount.Recover(ctx, server)
 		m.setServer(server, local)
 		if server.Outdated() {
 			m.log.Warn("the mount keeps its earlier options while programs use it", "dir", m.rec.Dir)
@@ -158,6 +159,9 @@ func (b sessionBackend) Committed(ino fsapi.Ino) func() bool {
 	}
 	return func() bool { return true }
 }
+
+// NeedsReplay implements fuse.Backend. After an fsync the server has the changes, whatever its policy.
+func (sessionBackend) NeedsReplay(context.Context, fsapi.Ino) bool { return true }
 
 // Commit implements fuse.Backend.
 func (b sessionBackend) Commit(ctx context.Context, ino fsapi.Ino) error {

@@ -262,7 +262,7 @@ func (m *Mounts) serveRecorded(ctx context.Context, r mounttab.Record, o mount.O
 		if mounted = true; r.ID != "" && r.ID != id {
 			m.ended.Add(m.records, r)
 		}
-		r.ID, r.Session, r.Configured, r.Until = id, true, m.isConfigured(r.Dir), 0
+		r.ID, r.Session, r.Configured, r.Ended, r.Until = id, true, m.isConfigured(r.Dir), false, 0
 		if err := m.records.Save(&r); err != nil {
 			m.log.Warn("a mount will not survive a restart", "dir", r.Dir, "err", err)
 		}

@@ -141,7 +141,7 @@ func (r *raw) FsyncDir(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 		err = dir.Sync(ctx)
 	}
 	if err == nil {
-		r.unsynced.synced(point)
+		r.unsynced.fsynced(point)
 		err = r.unsynced.takeLoss(d.ino)
 	}
 	return r.status("fsyncdir", &in.InHeader, err)

@@ -167,6 +167,9 @@ func (r *raw) registerHandle(h *fuse.InHeader, f *fileHandle, out *fuse.OpenOut)
 	if r.unsynced.admit(f); f.failure() != nil {
 		traits = mountstate.HandleBroken
 	}
+	if f.flags&vfs.OpenWrite != 0 {
+		traits |= mountstate.HandleWrites
+	}
 	if _, err = r.files.put(f, func(fh uint64) (err error) {
 		f.number, f.generation = fh|handleTag(h), r.state.Generation
 		f.slot, err = r.recordHandle(h, f.number, f.ino, f.flags, btime, traits)
@@ -421,7 +424,7 @@ func (r *raw) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 		return err
 	})
 	if err == nil {
-		r.unsynced.synced(point)
+		r.unsynced.fsynced(point)
 	}
 	if err == nil || f.failure() != nil {
 		err = cmp.Or(r.unsynced.takeLoss(f.ino), f.takePendingError(), err)

@@ -101,16 +101,17 @@ func (t *heldLocks) reclaim(ctx context.Context, kept bool) {
 	r := t.r
 	handles := map[fsapi.Ino][]*fileHandle{}
 	r.files.each(func(_ uint64, f *fileHandle) { handles[f.ino] = append(handles[f.ino], f) })
-	var lost []mountstate.Lock
+	var lost []*mountstate.Slot[mountstate.Lock]
 	for s := range r.state.Locks.All() {
 		h := &s.Value
 		l, f := t.lockOf(h), handleForLock(handles[h.Ino], h, t.lockOf(h))
 		l.Reclaim = true
 		if f == nil || !kept || h.Epoch != r.state.LockEpoch.Load() || f.file.SetLock(ctx, l, false) != nil {
-			if f != nil { // else the kernel was closing the file
-				lost = append(lost, *h)
+			if f == nil { // the kernel was closing the file
+				r.state.Locks.Remove(s)
+			} else {
+				lost = append(lost, s)
 			}
-			r.state.Locks.Remove(s)
 			continue
 		}
 		key := lockHolder{h.Ino, h.Owner, h.Flock}
@@ -123,10 +124,13 @@ func (t *heldLocks) reclaim(ctx context.Context, kept bool) {
 	}
 	r.log.Warn("locks were lost during the restart: their programs get errors until they open the files again", "dir", r.o.Dir, "locks", len(lost))
 	r.files.each(func(_ uint64, f *fileHandle) {
-		if slices.ContainsFunc(lost, func(l mountstate.Lock) bool { return dependsOn(f, &l) }) {
+		if slices.ContainsFunc(lost, func(s *mountstate.Slot[mountstate.Lock]) bool { return dependsOn(f, &s.Value) }) {
 			f.breakOff(mountstate.HandleFenced)
 		}
 	})
+	for _, s := range lost { // only now, in case this process is killed
+		r.state.Locks.Remove(s)
+	}
 }
 
 // handleForLock returns one of a file's handles whose mode allows l, if possible the one that has taken it, or nil.

@@ -47,17 +47,18 @@ func (u *unsyncedFiles) keepLoss(slot *unsyncedSlot) {
 	u.anyLost.Store(true)
 }
 
-// breakInheritedHandles tells the writers of the losses that this generation has found. No request may be running.
+// breakInheritedHandles tells the writers of the losses that were found after their opens. No request may be running.
 func (u *unsyncedFiles) breakInheritedHandles() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.r.files.each(func(_ uint64, f *fileHandle) {
-		loss := u.lost[f.ino]
-		if loss == nil || loss.Value.Generation != u.r.state.Generation || f.flags&vfs.OpenWrite == 0 {
+		loss, h := u.lost[f.ino], &f.slot.Value
+		if loss == nil || loss.Value.Generation <= max(f.generation, h.Warned) || f.flags&vfs.OpenWrite == 0 {
 			return
 		}
 		if loss.Value.Traits.Or(mountstate.UnsyncedWasOpen); f.appends {
-			f.slot.Value.Traits.Or(mountstate.HandleErrorPending)
+			h.Traits.Or(mountstate.HandleErrorPending)
+			h.Warned = loss.Value.Generation
 		} else {
 			f.breakOff(mountstate.HandleBroken)
 		}

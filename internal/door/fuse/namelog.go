@@ -4,9 +4,8 @@ package fuse
 
 import (
 	"context"
-	"errors"
-	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 	"unsafe"
 
@@ -44,6 +43,7 @@ type changeHead struct {
 	Ino          fsapi.Ino // the directory, or the inode whose attributes change
 	Other        fsapi.Ino // the inode that is made or linked, or the new directory
 	Before       uint64    // Attr.Change of Ino before the change
+	Order        uint64    // from changeOrder
 	At           int64     // Unix nanoseconds
 	Atime, Mtime int64     // likewise
 	Uid, Gid     uint32    // of the caller
@@ -56,6 +56,9 @@ type changeHead struct {
 	Kind         changeKind
 	Type         fsapi.FileType
 }
+
+// changeOrder numbers the changes of all mounts of this process.
+var changeOrder atomic.Uint64
 
 // bytesOf returns the memory of a struct without pointers.
 func bytesOf[T any](v *T) []byte {
@@ -176,90 +179,6 @@ func (l *nameLog) append(ch *change) {
 	ch.NameLen = uint16(len(ch.name))
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	ch.Order = changeOrder.Add(1)
 	l.r.state.Names.Append(1, bytesOf(&ch.changeHead), stringBytes(ch.name), stringBytes(ch.other))
-}
-
-// recover repeats the changes that the volume lacks, in order, if replay is set. It records the rest as lost.
-func (l *nameLog) recover(ctx context.Context, replay bool) {
-	r, ring := l.r, &l.r.state.Names
-	end := ring.Head()
-	missing, complete := l.findMissing(ctx)
-	made := 0
-	for replay && complete && made < len(missing) {
-		if err := l.repeat(ctx, &missing[made]); err != nil {
-			r.log.Warn("a change from before the crash cannot be made again", "dir", r.o.Dir, "name", missing[made].name, "err", err)
-			break
-		}
-		made++
-	}
-	if lost := missing[made:]; len(lost) > 0 || !complete {
-		r.log.Warn("the crash has taken back changes of names or attributes that had not been synced", "dir", r.o.Dir, "changes", len(lost))
-		r.state.Unreported.Store(1)
-		for i := range lost {
-			r.unsynced.addLoss(lost[i].Ino, lost[i].Uid)
-			if lost[i].Kind == changeRename {
-				r.unsynced.addLoss(lost[i].Other, lost[i].Uid)
-			}
-		}
-	}
-	ring.DropBefore(end)
-}
-
-// storedRun is how many logged changes in a row must be stored to show that all earlier ones are. Concurrent requests may be
-// logged in another order than they were made.
-const storedRun = 1024
-
-// findMissing returns the logged changes that the volume lacks. complete is false if it may lack earlier ones, too.
-func (l *nameLog) findMissing(ctx context.Context) (missing []change, complete bool) {
-	ring := &l.r.state.Names
-	var all []change
-	for rec := range ring.All() {
-		var ch change
-		text := string(rec.Bytes[copy(bytesOf(&ch.changeHead), rec.Bytes):])
-		ch.name, ch.other = text[:ch.NameLen], text[ch.NameLen:]
-		all = append(all, ch)
-	}
-	counters := map[fsapi.Ino]uint64{} // 0: the inode does not exist
-	first, run := len(all), 0
-	for complete = ring.Overrun() == 0; first > 0 && run < storedRun; {
-		first--
-		ch := &all[first]
-		if _, known := counters[ch.Ino]; !known {
-			a, _ := l.r.o.Restart.Backend.Getattr(ctx, ch.Ino) // after an error the change is not made again
-			counters[ch.Ino] = a.Change
-		}
-		if now := counters[ch.Ino]; now > ch.Before {
-			run, complete = run+1, true
-		} else if now != 0 {
-			run = 0
-		}
-	}
-	unmade := map[fsapi.Ino]bool{}
-	return slices.DeleteFunc(all[first:], func(ch change) bool {
-		now := counters[ch.Ino]
-		lacks := now != 0 && now <= ch.Before || unmade[ch.Ino]
-		if lacks && ch.Kind == changeMake {
-			unmade[ch.Other] = true
-		}
-		return !lacks
-	}), complete
-}
-
-// repeat makes a logged change again, and logs it anew.
-func (l *nameLog) repeat(ctx context.Context, ch *change) error {
-	r := l.r
-	c := *r.withRequest(r.creds.of(&fuse.InHeader{Caller: fuse.Caller{Owner: fuse.Owner{Uid: ch.Uid, Gid: ch.Gid}}}), ch.Request, r.state.Requests.Find(ch.Request))
-	if c.Call.Preset.At = time.Unix(0, ch.At); ch.Kind == changeMake {
-		c.Call.Preset.Ino = ch.Other
-	}
-	ch.Before = l.counter(ctx, ch.Ino)
-	_, err := ch.apply(ctx, r.fs, &c)
-	if err == nil {
-		l.append(ch)
-	} else if ch.Kind == changeMake && errors.Is(err, fsapi.Exist) { // CREATE may have opened another door's file
-		if a, _ := r.fs.Lookup(ctx, &c, ch.Ino, ch.name); a.Ino == ch.Other {
-			return nil
-		}
-	}
-	return err
 }

@@ -7,6 +7,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
@@ -32,6 +33,18 @@ func (r *raw) beginOnce(h *fuse.InHeader) (slot int, begun bool) {
 		}
 	}
 	return r.state.Requests.Begin(id), false
+}
+
+// expireInheritedRequests frees, after a while, the slots of the requests that an earlier process has begun. The kernel
+// resends none that had been answered, or whose caller is gone.
+func (r *raw) expireInheritedRequests() {
+	if ids := r.state.Requests.List(); len(ids) > 0 {
+		time.AfterFunc(time.Minute, func() {
+			for _, id := range ids {
+				r.state.Requests.End(id)
+			}
+		})
+	}
 }
 
 // withRequest returns c with the key of a request, unless slot is -1.

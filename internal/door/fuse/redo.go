@@ -101,10 +101,7 @@ func (u *unsyncedFiles) redo(ctx context.Context, s *mountstate.Unsynced, logged
 		}
 	}
 	a, err := r.fs.Setattr(ctx, writer, s.Ino, vfs.SetAttr{Mtime: new(time.Unix(0, s.Mtime))})
-	if err == nil && a.Size != s.Size {
-		err = fsapi.Errorf(fsapi.Lost, "inode %d has %d bytes instead of %d", s.Ino, a.Size, s.Size)
-	}
-	if err == nil {
+	if err == nil { // the size may be that of a request which the kernel will send again
 		s.Change = 0
 		describe(s, &a)
 	}

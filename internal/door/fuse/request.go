@@ -172,7 +172,7 @@ func abandonsClose(pid uint32) bool {
 // exitsWithFailure reports whether a thread has begun to exit by a signal, or with a code other than 0.
 func exitsWithFailure(pid uint32) bool {
 	const flagsField, exitCodeField, firstField, pfExiting = 9, 52, 3, 4 // proc_pid_stat(5)
-	if status, _ := statusOf(pid); status["VmSize"] != "" { // it does not exit, and reading stat would wait for its execve(2)
+	if status, _ := statusOf(pid); status["VmSize"] != "" {              // it does not exit, and reading stat would wait for its execve(2)
 		return false
 	}
 	stat := procFile(pid, "stat")

@@ -16,9 +16,11 @@ type Restart struct {
 	Volume string
 	// Backend is the FS below any decorators.
 	Backend Backend
-	// Start is the meta.Start.Number of a server that mounts its own volume, and 0 for a client. If no other server has
-	// run since the last one, that one's locks and unsynced changes are restored.
+	// Start is 1 more than the meta.Start.Number of a server that mounts its own volume, and 0 for a client. If no other
+	// server has served since the last one, that one's locks and unsynced changes are restored.
 	Start uint64
+	// Exclusive means that every server of the store takes over the mounts, so a start in between has not served.
+	Exclusive bool
 	// Session is that of a client, and 0 for a server.
 	Session fsapi.SessionID
 	// LocksKept means that nobody else can have had the locks of a parked mount.
@@ -32,6 +34,8 @@ type Backend interface {
 	Committed(ino fsapi.Ino) (isDurable func() bool)
 	// Commit makes the changes of an inode durable, and leaves errors of write-back for the programs to hear of.
 	Commit(ctx context.Context, ino fsapi.Ino) error
+	// NeedsReplay returns false for an inode whose fsync makes nothing durable.
+	NeedsReplay(ctx context.Context, ino fsapi.Ino) bool
 	// Getattr is that of vfs.FS. It is called for every change, unless Options.Shared is set.
 	Getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error)
 }

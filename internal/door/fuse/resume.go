@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 
@@ -67,30 +68,61 @@ func (p *Parked) Abandon() {
 
 func abortDevice(dev uint64) error { return abortConnection(connectionName(dev)) }
 
-// Resume reopens the mount's files in o.FS, and restores their locks and unsynced changes as far as that is safe. Programs
-// continue after Server.Start. If Resume fails, the mount is abandoned. It returns fsapi.Stale if o is of another
-// volume, or the store has gone back in time, and fsapi.Invalid if nobody uses the mount and o has other options.
-func (p *Parked) Resume(ctx context.Context, o Options) (*Server, error) {
+// Resume returns the server of the mount, for Recover and then Server.Start. If it fails, the mount is abandoned. It returns
+// fsapi.Stale if o is of another volume, or the store has gone back in time, and fsapi.Invalid if nobody uses the mount and
+// o has other options.
+func (p *Parked) Resume(o Options) (*Server, error) {
 	s, err := p.newServer(o)
 	if err != nil {
 		p.Abandon()
-		return nil, err
 	}
-	r := s.r
-	// No other server has run, so nobody has seen or changed what the last one left.
-	isNext := o.Restart.Start != 0 && r.state.Start != 0 && o.Restart.Start-r.state.Start <= 1
-	r.state.Generation++
-	r.state.Start = 0 // a replay that is cut short cannot be told from the changes of another server
-	r.names.recover(ctx, isNext)
-	r.unsynced.recover(ctx, isNext)
-	r.reopenHandles(ctx)
-	r.held.reclaim(ctx, isNext || o.Restart.LocksKept)
-	r.describeOwner()
-	if err := s.kept.Keep(); err != nil {
-		r.log.Warn("the mount keeps the keeper of an earlier process", "dir", o.Dir, "err", err)
+	return s, err
+}
+
+// Recover reopens the files of resumed mounts, and restores their locks and unsynced changes as far as that is safe. Give
+// it all mounts of this process at once: the changes of one may depend on those of another.
+func Recover(ctx context.Context, servers ...*Server) {
+	volumes := map[string][]*raw{}
+	for _, s := range servers {
+		volumes[s.r.o.Restart.Volume] = append(volumes[s.r.o.Restart.Volume], s.r)
 	}
-	s.watch()
-	return s, nil
+	for _, mounts := range volumes {
+		recoverVolume(ctx, mounts)
+	}
+	for _, s := range servers {
+		if err := s.kept.Keep(); err != nil {
+			s.r.log.Warn("the mount keeps the keeper of an earlier process", "dir", s.r.o.Dir, "err", err)
+		}
+		s.watch()
+	}
+}
+
+func recoverVolume(ctx context.Context, mounts []*raw) {
+	isNext := !slices.ContainsFunc(mounts, func(r *raw) bool { return !r.followsLastServer() })
+	cutShort := false
+	for _, r := range mounts {
+		r.state.Generation++
+		cutShort = r.state.Recovering.Swap(1) != 0 || cutShort
+	}
+	recoverNames(ctx, mounts, isNext, cutShort)
+	for _, r := range mounts { // first, because the last close of a deleted file ends it
+		r.reopenHandles(ctx)
+	}
+	for _, r := range mounts {
+		r.unsynced.recover(ctx, isNext)
+		r.unsynced.breakInheritedHandles()
+		r.held.reclaim(ctx, isNext || r.o.Restart.LocksKept)
+	}
+	for _, r := range mounts {
+		r.describeOwner()
+		r.state.Recovering.Store(0)
+	}
+}
+
+// followsLastServer reports whether nobody has seen or changed what the mount's last server has left.
+func (r *raw) followsLastServer() bool {
+	o, last := &r.o.Restart, r.state.Start
+	return o.Start != 0 && last != 0 && (o.Exclusive || o.Start-last <= 1)
 }
 
 func (p *Parked) newServer(o Options) (*Server, error) {
@@ -98,6 +130,7 @@ func (p *Parked) newServer(o Options) (*Server, error) {
 	if err := errors.Join(o.setDefaults(), o.validate()); err != nil {
 		return nil, err
 	}
+	state.Notifying.Store(0)
 	s := newServer(o, state)
 	s.kept, s.outdated = p.kept, state.Options != o.kernelOptions()
 	const timelineShift = 32 // see meta.Timeline.NextStart
@@ -167,7 +200,6 @@ func (r *raw) reopenHandles(ctx context.Context) {
 	_ = all.Wait() // no step fails
 	r.files.findFree()
 	r.dirs.findFree()
-	r.unsynced.breakInheritedHandles()
 }
 
 func (r *raw) reopen(ctx context.Context, f *fileHandle) error {

@@ -34,7 +34,7 @@ func (s *Server) connOptions() fuseconn.Options {
 			o.Log.Error("a request panicked: this is a defect", "panic", v, "stack", stack())
 			return fuse.EIO
 		},
-		OnReply: s.r.state.Requests.End, Log: o.Log, Trace: o.Trace,
+		OnReply: s.r.state.Requests.End, Notifying: &s.r.state.Notifying, Log: o.Log, Trace: o.Trace,
 	}
 }
 
@@ -187,6 +187,7 @@ func (s *Server) startLocked() {
 	}
 	s.started, s.leave = true, s.r.joinCaches()
 	s.r.state.Deadline.Store(0)
+	s.r.expireInheritedRequests()
 	go s.r.inval.run()
 	go func() {
 		defer close(s.served)
@@ -416,6 +417,10 @@ func unmountOnce(dir string) error {
 func Prepare(dir string) error {
 	if m, ok := mountAt(dir); ok {
 		switch p, err := FindParked(m.Dev, slog.Default()); {
+		case err == nil && len(mountinfo.Binds(m.Dev, m.At)) > 0: // the others go on waiting
+			if p.Return(); detachStale(dir) != nil {
+				return errMounted(dir)
+			}
 		case err == nil:
 			p.Abandon()
 		case errors.Is(err, fsapi.Busy):

@@ -181,6 +181,13 @@ func (u *unsyncedFiles) pointLocked(ino fsapi.Ino) syncPoint {
 	return p
 }
 
+// fsynced follows an fsync that began at p and has succeeded.
+func (u *unsyncedFiles) fsynced(p syncPoint) {
+	if p.f != nil && u.r.o.Restart.Backend.NeedsReplay(u.r.uninterruptible(nil), p.ino) {
+		u.synced(p)
+	}
+}
+
 // synced records that the changes up to p are durable.
 func (u *unsyncedFiles) synced(p syncPoint) {
 	if p.f == nil {

@@ -33,8 +33,8 @@ type Parked interface {
 	Session() fsapi.SessionID
 	// InUse reports whether files are open in it, or it has bind mounts apart from dir.
 	InUse(dir string) bool
-	// Resume continues the mount, after Server.Start. If it fails, the mount is abandoned.
-	Resume(ctx context.Context, o Options) (Server, error)
+	// Resume returns its server, for Recover and then Server.Start. If it fails, the mount is abandoned.
+	Resume(o Options) (Server, error)
 	// Return gives it back to its keeper.
 	Return()
 	// Abandon ends its connection.
@@ -44,6 +44,9 @@ type Parked interface {
 // FindParked takes the mount with a Server.ID, or with a device number from the mount table. It returns fsapi.NotExist if
 // this user has no such mount, and fsapi.Busy if a process serves it.
 func FindParked(id string, log *slog.Logger) (Parked, error) { return findParked(id, log) }
+
+// Recover is fuse.Recover for results of Parked.Resume.
+func Recover(ctx context.Context, resumed ...Server) { recoverMounts(ctx, resumed) }
 
 // notRestartable implements Restartable for a mount that ends with its process.
 type notRestartable struct{}

@@ -1,6 +1,7 @@
 package localmount
 
 import (
+	"context"
 	"log/slog"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -12,6 +13,8 @@ func mount(o *Options) (Server, error) { return mountNFS(o, macKernel{}) }
 func findParked(string, *slog.Logger) (Parked, error) {
 	return nil, fsapi.Errorf(fsapi.NotExist, "on macOS a mount ends with its process")
 }
+
+func recoverMounts(context.Context, []Server) {}
 
 func prepare(dir string) error { return (&nfsMount{kernel: macKernel{}}).prepare(dir) }
 

@@ -30,13 +30,21 @@ func findParked(id string, log *slog.Logger) (Parked, error) {
 type parkedFUSE struct{ *fuse.Parked }
 
 // Resume implements Parked.
-func (p parkedFUSE) Resume(ctx context.Context, o Options) (Server, error) {
+func (p parkedFUSE) Resume(o Options) (Server, error) {
 	o.SyncHooked = hook.install(cmp.Or(o.Log, slog.Default()))
-	s, err := p.Parked.Resume(ctx, o.Options)
+	s, err := p.Parked.Resume(o.Options)
 	if err != nil {
 		return nil, err
 	}
 	return process.add(s, &o), nil
+}
+
+func recoverMounts(ctx context.Context, resumed []Server) {
+	servers := make([]*fuse.Server, len(resumed))
+	for i, s := range resumed {
+		servers[i] = s.(*registered).Server.(*fuse.Server) //nolint:forcetypeassert // Resume has made it
+	}
+	fuse.Recover(ctx, servers...)
 }
 
 func prepare(dir string) error { return fuse.Prepare(dir) }

@@ -30,8 +30,10 @@ type Options struct {
 	OnPanic func(any) fuse.Status
 	// OnReply, if set, is called with the id of each request after its reply was sent.
 	OnReply func(RequestID)
-	Log     *slog.Logger
-	Trace   bool // log every request at debug level
+	// Notifying, if set, counts the notifications that are being sent.
+	Notifying *atomic.Int32
+	Log       *slog.Logger
+	Trace     bool // log every request at debug level
 }
 
 // Conn serves a mounted /dev/fuse. Every request that expects a reply gets exactly one, even if the file system panics.

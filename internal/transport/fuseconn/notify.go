@@ -25,6 +25,10 @@ func (c *Conn) notify(code int32, body []byte, name string) fuse.Status {
 	msg = append(msg, body...)
 	msg = append(msg, name...)
 	defer c.WaitsForRequests()()
+	if count := c.o.Notifying; count != nil {
+		count.Add(1)
+		defer count.Add(-1)
+	}
 	err := c.send(msg[:n])
 	var errno syscall.Errno
 	if err != nil && !errors.As(err, &errno) {

@@ -3,6 +3,7 @@ package fuseconn
 import (
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
@@ -19,8 +20,8 @@ type Queue struct {
 
 // Waiting is a request in a Queue.
 type Waiting struct {
-	PID         uint32 // of the calling thread; 0: the kernel, or another PID namespace
-	Interrupted bool   // the thread has got a signal
+	PID         uint32    // of the calling thread; 0: the kernel, or another PID namespace
+	Interrupted time.Time // when the thread has got a signal; zero: it has not
 	// Handle and LockOwner are set if IsClose.
 	Handle, LockOwner uint64
 
@@ -65,7 +66,7 @@ func (q *Queue) Fill() {
 		case h.Opcode == opInterrupt:
 			id := in[fuse.InterruptIn](&r).Unique
 			if i := slices.IndexFunc(q.waiting, func(w Waiting) bool { return w.unique == id }); i >= 0 {
-				q.waiting[i].Interrupted = true
+				q.waiting[i].Interrupted = time.Now()
 			}
 		case h.Opcode == opFlush:
 			f := in[fuse.FlushIn](&r)

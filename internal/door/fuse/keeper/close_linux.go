@@ -14,10 +14,11 @@ import (
 // The program that starts the next owner may have files open in the parked mount. Its child closes them before it runs, or
 // inherits them and closes them later. No such close may wait for that child.
 
-// idleCloses tells which closes of a parked mount release no lock and have nothing to report.
-type idleCloses struct {
+// closeTable has what the closes of a parked mount need to know.
+type closeTable struct {
+	state    *mountstate.State
 	handles  map[uint64]*mountstate.Handle
-	locked   map[lockHolder]bool
+	locks    map[lockHolder][]*mountstate.Slot[mountstate.Lock] // without flocks, which end with their handle
 	unsynced map[fsapi.Ino]bool
 }
 
@@ -26,15 +27,15 @@ type lockHolder struct {
 	owner uint64
 }
 
-// readIdleCloses reads a state that no owner is changing.
-func readIdleCloses(state *mountstate.State) *idleCloses {
-	c := &idleCloses{handles: map[uint64]*mountstate.Handle{}, locked: map[lockHolder]bool{}, unsynced: map[fsapi.Ino]bool{}}
+// readCloseTable reads a state that no owner is changing.
+func readCloseTable(state *mountstate.State) *closeTable {
+	c := &closeTable{state, map[uint64]*mountstate.Handle{}, map[lockHolder][]*mountstate.Slot[mountstate.Lock]{}, map[fsapi.Ino]bool{}}
 	for s := range state.Handles.All() {
 		c.handles[s.Value.Number] = &s.Value
 	}
 	for s := range state.Locks.All() {
-		if !s.Value.Flock {
-			c.locked[lockHolder{s.Value.Ino, s.Value.Owner}] = true
+		if key := (lockHolder{s.Value.Ino, s.Value.Owner}); !s.Value.Flock {
+			c.locks[key] = append(c.locks[key], s)
 		}
 	}
 	for s := range state.Unsynced.All() {
@@ -43,13 +44,27 @@ func readIdleCloses(state *mountstate.State) *idleCloses {
 	return c
 }
 
-func (c *idleCloses) has(w *fuseconn.Waiting, isForkOf func(child, thread uint32) bool) bool {
+// needsNoOwner reports whether a close has nothing to save or to report.
+func (c *closeTable) needsNoOwner(w *fuseconn.Waiting, isForkOf func(child, thread uint32) bool) bool {
 	const failing = mountstate.HandleBroken | mountstate.HandleFenced | mountstate.HandleErrorPending
 	h := c.handles[w.Handle]
-	if h == nil || c.locked[lockHolder{h.Ino, w.LockOwner}] {
+	if h == nil {
 		return false
 	}
-	return !c.unsynced[h.Ino] && h.Traits.Load()&failing == 0 || isForkOf(w.PID, h.Pid) // the parent's close reports an error
+	traits := h.Traits.Load()
+	isClean := traits&failing == 0 && (traits&mountstate.HandleWrites == 0 || !c.unsynced[h.Ino])
+	return isClean || isForkOf(w.PID, h.Pid) // the parent's close reports an error
+}
+
+// releaseLocks keeps the next owner from reclaiming the locks that end with a close. The kernel sends no other unlock.
+func (c *closeTable) releaseLocks(w *fuseconn.Waiting) {
+	if h := c.handles[w.Handle]; h != nil {
+		key := lockHolder{h.Ino, w.LockOwner}
+		for _, s := range c.locks[key] {
+			c.state.Locks.Remove(s)
+		}
+		delete(c.locks, key)
+	}
 }
 
 // closeInherited closes the files of a mount that this process has from its parent. Its own children would close them while

@@ -111,8 +111,8 @@ func (c *Connection) Keep() error {
 	return c.startLocked()
 }
 
-// rawFD is f.Fd, but leaves O_NONBLOCK as it is.
-func rawFD(f *os.File) (fd int) {
+// rawFD is os.File.Fd, but leaves O_NONBLOCK as it is.
+func rawFD(f syscall.Conn) (fd int) {
 	if raw, err := f.SyscallConn(); err == nil {
 		_ = raw.Control(func(n uintptr) { fd = int(n) }) // f is open
 	}
@@ -253,6 +253,9 @@ func Take(dev uint64, log *slog.Logger) (*Connection, error) {
 		return nil, fsapi.Errorf(fsapi.NotExist, "no process keeps the mount")
 	}
 	defer conn.Close()
+	if !isOwnUser(rawFD(conn)) {
+		return nil, fsapi.Errorf(fsapi.NotExist, "another user listens on %s", socketPath(dev))
+	}
 	_ = conn.SetDeadline(time.Now().Add(takeTimeout))
 	reply, rights := make([]byte, 1), make([]byte, unix.CmsgSpace(3*4))
 	_, n, _, _, err := conn.ReadMsgUnix(reply, rights)
@@ -264,7 +267,7 @@ func Take(dev uint64, log *slog.Logger) (*Connection, error) {
 		fds, _ = unix.ParseUnixRights(&messages[0]) // checked below
 	}
 	c := &Connection{log: log}
-	if c.keeper, err = conn.File(); err != nil || len(fds) != 3 || !isOwnUser(rawFD(c.keeper)) {
+	if c.keeper, err = conn.File(); err != nil || len(fds) != 3 {
 		for _, fd := range fds {
 			_ = unix.Close(fd)
 		}

@@ -3,6 +3,7 @@ package keeper
 import (
 	"os"
 	"os/signal"
+	"sync"
 	"syscall"
 	"time"
 
@@ -28,6 +29,8 @@ const (
 	parkedPoll = 100 * time.Millisecond
 	// stuckAfter is how long a dead owner may take to exit, before requests are failed to free its threads.
 	stuckAfter = time.Second
+	// unseenWait is how long a thread of another PID namespace waits after a signal, which may have been fatal.
+	unseenWait = 10 * time.Second
 )
 
 // Hooks are what a keeper needs to know of processes and mounts. All are required.
@@ -182,25 +185,25 @@ func (p *process) park() bool {
 // ownerIsStuck reports whether a thread of the dead owner still waits in the kernel. One that sends a notification waits
 // for the requests that have locked its directory or page, and keeps the data directory locked.
 func (p *process) ownerIsStuck() bool {
-	_, zombie := host.ProcessStart(p.ownerPID)
-	return p.owner >= 0 && zombie && time.Since(p.deadSince) >= stuckAfter
+	return p.owner >= 0 && time.Since(p.deadSince) >= stuckAfter && p.state.Notifying.Load() > 0
 }
 
 // answerUrgent answers the requests that must not wait for the next owner: closes that have nothing to do, those whose
 // callers have given up, and one that may block a stuck owner.
 func (p *process) answerUrgent() {
 	stuck := p.ownerIsStuck()
-	var closes *idleCloses
+	closes := sync.OnceValue(func() *closeTable { return readCloseTable(p.state) })
 	p.queue.Answer(func(w *fuseconn.Waiting) (unix.Errno, bool) {
-		if w.IsClose() && closes == nil {
-			closes = readIdleCloses(p.state)
-		}
+		interrupted := !w.Interrupted.IsZero()
+		givenUp := interrupted && (p.Dying(w.PID) || w.PID == 0 && time.Since(w.Interrupted) >= unseenWait)
 		switch {
-		case w.IsClose() && closes.has(w, p.IsForkOf):
+		case w.IsClose() && closes().needsNoOwner(w, p.IsForkOf):
+			closes().releaseLocks(w)
 			return 0, true
-		case w.IsClose() && (p.Dying(w.PID) || p.ExitsWithFailure(w.PID)):
+		case w.IsClose() && (givenUp || p.Dying(w.PID) || p.ExitsWithFailure(w.PID)):
+			closes().releaseLocks(w)
 			return unix.EIO, true
-		case w.Interrupted && (w.IsLockWait() || p.Dying(w.PID)):
+		case givenUp || interrupted && w.IsLockWait():
 			return unix.EINTR, true
 		case stuck && w.MayHoldKernelLock():
 			stuck = false

@@ -42,7 +42,7 @@ type Options struct {
 	Volume func(name string) (Volume, error)
 	// AwaitVolume returns when programs may use a volume.
 	AwaitVolume func(name string) error
-	// Store is the store's id, and Start is fuse.Restart.Start.
+	// Store is the store's id, and Start the meta.Start.Number of this server.
 	Store string
 	Start uint64
 	// Watched is fuse.Options.Watched.
@@ -114,15 +114,16 @@ type Table struct {
 	open map[string]Mount // by directory; guarded by mu
 	// detached holds the mounts that were unmounted lazily and may still serve open files; guarded by mu.
 	detached []Mount
-	made     int                // number of mounts ever made; guarded by mu
-	missing  []mounttab.Request // those that Open must mount again
-	failed   map[string]error   // why some of them are not mounted, by directory; guarded by mu
+	made     int                      // number of mounts ever made; guarded by mu
+	missing  map[string]*missingMount // by directory; guarded by mu
 	ended    mounttab.Ended
 	stopping atomic.Bool // Shutdown was called; a stop waits for storage without limit (D33)
 }
 
 // New makes an empty table.
-func New(o Options) *Table { return &Table{o: o, open: map[string]Mount{}, failed: map[string]error{}} }
+func New(o Options) *Table {
+	return &Table{o: o, open: map[string]Mount{}, missing: map[string]*missingMount{}}
+}
 
 // Announce prints where the mounts are.
 func (m *Table) Announce(p *banner.Printer) {
@@ -171,7 +172,7 @@ func (m *Table) mount(req mounttab.Request, r mounttab.Record) (o Mount, err err
 	m.save(&o)
 	m.made++
 	m.open[dir] = o
-	delete(m.failed, dir)
+	m.forgetMissingLocked(dir)
 	return o, nil
 }
 
@@ -212,7 +213,10 @@ func (m *Table) prepareLocked(req mounttab.Request) (Mount, localmount.Options, 
 		FS: v.FS, Dir: req.Dir, Door: m.doorLocked(req.Dir), AllowOther: req.AllowOther, Writeback: c.Writeback, AsyncDirect: c.AsyncDirect,
 		EntryTimeout: cmp.Or(c.EntryTimeout, -1), AttrTimeout: cmp.Or(c.AttrTimeout, -1), ReadAhead: int64(c.ReadAhead), Log: m.o.Log,
 		Watched: m.o.Watched, PlainDir: m.o.DataDir, Scale: m.o.Config.Scale(), AwaitPages: m.stopping.Load, Losses: losses,
-		Restart: fuse.Restart{Timeout: c.RestartTimeout, Volume: fuse.VolumeIdentity(m.o.Store, root.Btime, ""), Backend: v.Backend, Start: m.o.Start},
+		Restart: fuse.Restart{
+			Timeout: c.RestartTimeout, Volume: fuse.VolumeIdentity(m.o.Store, root.Btime, ""), Backend: v.Backend,
+			Start: m.o.Start + 1, Exclusive: !m.o.Config.Engine.Shared(),
+		},
 	}
 	if v.Name != m.o.Config.Volume.Name {
 		// Programs distinguish file systems by their source, as Samba does for its file IDs.
@@ -369,7 +373,7 @@ func (m *Table) HandleMount(_ context.Context, req api.MountReq) (api.Mounted, e
 
 // HandleUnmount answers POST /v1/admin/umount. Unless it is forced, it returns when the mount's data is durable (D33).
 func (m *Table) HandleUnmount(ctx context.Context, req api.MountReq) (api.Empty, error) {
-	if m.forgetFailure(req.Dir) {
+	if m.forgetMissing(req.Dir) {
 		return api.Empty{}, nil
 	}
 	o, err := m.umount(ctx, req.Dir, req.Force)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,7 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/door/localmount"
 )
 
-// resumeTimeout bounds the replay of one mount's unsynced changes, which may wait for a drive.
+// resumeTimeout bounds the replay of the mounts' unsynced changes, which may wait for a drive.
 const resumeTimeout = 30 * time.Second
 
 // configured returns the mount of the configuration, with an absolute directory. Its Dir is "" if there is none.
@@ -45,17 +46,27 @@ func (m *Table) Resume(ctx context.Context) {
 		if r.Configured = r.Dir == configured.Dir; r.Configured {
 			r.Request = configured
 		}
-		if m.resume(ctx, r, wasConfigured && !r.Configured) {
-			continue
-		}
-		if m.ended.Add(m.o.Records, r); isWanted && !r.Configured && !wasConfigured {
-			m.missing = append(m.missing, r.Request)
+		switch {
+		case !r.Ended && m.resume(r, wasConfigured && !r.Configured):
+		case isWanted && !r.Configured && !wasConfigured:
+			r.Ended, r.Until = true, math.MaxInt64 // until it is mounted again, or no longer wanted
+			m.save(&Mount{Dir: r.Dir, record: r})
+			m.missing[r.Dir] = &missingMount{record: r}
+		default:
+			m.ended.Add(m.o.Records, r)
 		}
 	}
+	var resumed []localmount.Server
+	for _, o := range m.all() {
+		resumed = append(resumed, o.server)
+	}
+	ctx, cancel := context.WithTimeout(ctx, resumeTimeout)
+	defer cancel()
+	localmount.Recover(ctx, resumed...)
 }
 
 // resume continues one mount if it is parked, and reports whether it did. With onlyIfUsed it removes one that nobody uses.
-func (m *Table) resume(ctx context.Context, r mounttab.Record, onlyIfUsed bool) bool {
+func (m *Table) resume(r mounttab.Record, onlyIfUsed bool) bool {
 	parked, err := localmount.FindParked(r.ID, m.o.Log)
 	if err != nil {
 		return false
@@ -76,9 +87,7 @@ func (m *Table) resume(ctx context.Context, r mounttab.Record, onlyIfUsed bool) 
 		if !isAttached {
 			options.Door = m.numberedDoorLocked(r.Dir)
 		}
-		ctx, cancel := context.WithTimeout(ctx, resumeTimeout)
-		defer cancel()
-		o.server, err = parked.Resume(ctx, options)
+		o.server, err = parked.Resume(options)
 	}
 	if err != nil {
 		m.o.Log.Warn("a mount from before the restart cannot be continued: programs that still use it get errors", "dir", r.Dir, "err", err)
@@ -111,22 +120,42 @@ func (m *Table) Open() error {
 			return err
 		}
 	}
-	for _, req := range m.missing {
-		if _, err := os.Lstat(req.Dir); errors.Is(err, os.ErrNotExist) { // whoever has removed it wants no mount there
-			continue
-		}
-		_, err := m.mount(req, mounttab.Record{})
-		m.mu.Lock()
-		if o, ok := m.open[req.Dir]; ok {
-			o.restored = true
-			m.open[req.Dir] = o
-		} else {
-			m.o.Log.Error("a mount did not come back after the restart", "dir", req.Dir, "err", err)
-			m.failed[req.Dir] = err
-		}
-		m.mu.Unlock()
+	for _, dir := range m.missingDirs() {
+		m.remount(dir)
 	}
 	return nil
+}
+
+// missingMount is a mount from before the restart that could not be continued, and has not been made again.
+type missingMount struct {
+	record mounttab.Record
+	err    error // of the attempt; nil before that
+}
+
+func (m *Table) missingDirs() []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Sorted(maps.Keys(m.missing))
+}
+
+func (m *Table) remount(dir string) {
+	m.mu.Lock()
+	missing := m.missing[dir]
+	m.mu.Unlock()
+	if _, err := os.Lstat(dir); missing == nil || errors.Is(err, os.ErrNotExist) { // whoever has removed it wants no mount there
+		m.forgetMissing(dir)
+		return
+	}
+	_, err := m.mount(missing.record.Request, mounttab.Record{})
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if o, ok := m.open[dir]; ok {
+		o.restored = true
+		m.open[dir] = o
+		return
+	}
+	m.o.Log.Error("a mount did not come back after the restart", "dir", dir, "err", err)
+	missing.err = err
 }
 
 // Has reports whether the table has a mount at dir, an absolute path.
@@ -215,9 +244,11 @@ func (m *Table) HandOver(ctx context.Context, dir string) (r mounttab.Record, re
 // Problems reports what a restart has not brought back.
 func (m *Table) Problems() (out []problem.Problem) {
 	m.mu.Lock()
-	for _, dir := range slices.Sorted(maps.Keys(m.failed)) {
-		out = append(out, problem.New("mount_failed", problem.Warning, dir, "%s was mounted before the restart, and is not now: %s", dir, problem.OneLine(m.failed[dir])).
-			WithAdvice("Mount it again with 'strake mount'. If it is no longer needed, run %s.", shell.Inline("strake umount %s", dir)))
+	for _, dir := range slices.Sorted(maps.Keys(m.missing)) {
+		if err := m.missing[dir].err; err != nil {
+			out = append(out, problem.New("mount_failed", problem.Warning, dir, "%s was mounted before the restart, and is not now: %s", dir, problem.OneLine(err)).
+				WithAdvice("Mount it again with 'strake mount'. If it is no longer needed, run %s.", shell.Inline("strake umount %s", dir)))
+		}
 	}
 	m.mu.Unlock()
 	for _, o := range m.List() {
@@ -229,11 +260,18 @@ func (m *Table) Problems() (out []problem.Problem) {
 	return append(out, m.ended.Problems()...)
 }
 
-// forgetFailure ends the report of a mount that has not come back, and reports whether there was one.
-func (m *Table) forgetFailure(dir string) bool {
+// forgetMissing gives up a mount that has not come back, and reports whether there was one.
+func (m *Table) forgetMissing(dir string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	_, ok := m.failed[dir]
-	delete(m.failed, dir)
-	return ok
+	return m.forgetMissingLocked(dir)
+}
+
+// forgetMissingLocked is forgetMissing. REQUIRES m.mu.
+func (m *Table) forgetMissingLocked(dir string) bool {
+	missing := m.missing[dir]
+	if delete(m.missing, dir); missing != nil {
+		m.ended.Add(m.o.Records, missing.record)
+	}
+	return missing != nil
 }

@@ -54,3 +54,13 @@ func (r *Requests) End(id fuseconn.RequestID) {
 		r.slots[i].Store(0)
 	}
 }
+
+// List returns the requests that have a slot.
+func (r *Requests) List() (ids []fuseconn.RequestID) {
+	for i := range r.end.Load() {
+		if id := r.slots[i].Load(); id != 0 {
+			ids = append(ids, fuseconn.RequestID(id))
+		}
+	}
+	return ids
+}

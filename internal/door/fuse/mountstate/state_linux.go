@@ -33,13 +33,17 @@ type Header struct {
 
 	Volume  [32]byte // hash of what is mounted
 	Options [32]byte // hash of the options that the kernel has
-	// Start is the number of the start of the server that has served last, or 0 if that was a client.
+	// Start is 1 more than the number of the start of the server that has served last, or 0 if that was a client.
 	Start uint64
 	// Session is the fsapi.SessionID of the client that has served last, or 0.
 	Session atomic.Uint64
 
 	// Generation counts the take-overs.
 	Generation uint32
+	// Recovering is 1 from a take-over until its process has repeated or reported all that the last one has left.
+	Recovering atomic.Uint32
+	// Notifying counts the notifications that the serving process is sending.
+	Notifying atomic.Int32
 	// LockEpoch advances when the server may have revoked locks.
 	LockEpoch atomic.Uint32
 	// Unreported is 1 while a loss waits for the next barrier.
@@ -61,12 +65,14 @@ type Handle struct {
 	Uid, Gid, Pid uint32
 	Flags         uint32 // vfs.OpenFlags
 	Generation    uint32 // Header.Generation at the open
+	Warned        uint32 // the Unsynced.Generation of the last loss for which it has got HandleErrorPending
 	Traits        atomic.Uint32
 }
 
 // The bits of Handle.Traits.
 const (
 	HandleDir     = 1 << iota
+	HandleWrites  // it is open for writing
 	HandleAppends // it can only append
 	// HandleBroken fails reads, writes and syncs, because the program would build on lost changes or locks.
 	HandleBroken
@@ -177,7 +183,8 @@ func Open(f *os.File) (*State, error) {
 	return s, err
 }
 
-// Observe is Open for a process that uses only the Header and File, and reads the tables while no other changes them.
+// Observe is Open for a process that uses the Header and File. While no other has the State open, it may also read the
+// tables, and remove records.
 func Observe(f *os.File) (*State, error) {
 	s, mem, err := mapExisting(f)
 	if err == nil {

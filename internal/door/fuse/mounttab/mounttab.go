@@ -36,6 +36,8 @@ type Record struct {
 	// Configured says that it is the mount of the configuration, and Session that it uses a session, as a node's mounts do.
 	Configured bool `json:"configured,omitempty"`
 	Session    bool `json:"session,omitempty"`
+	// Ended says that a server has run without the mount, so no later one may continue it.
+	Ended bool `json:"ended,omitempty"`
 	// Until is the host.Uptime up to which a start mounts it again, after a stop has ended it.
 	Until time.Duration `json:"until,omitempty"`
 }
@@ -140,7 +142,7 @@ type Ended struct {
 
 // Add lists a mount, and removes its record unless containers still have the mount.
 func (e *Ended) Add(d Records, r Record) {
-	if r.Until = 0; !r.HasBinds() {
+	if r.Ended, r.Until = true, 0; !r.HasBinds() {
 		d.Remove(&r)
 		return
 	}
