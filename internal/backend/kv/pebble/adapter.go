@@ -117,7 +117,13 @@ func (a fsAdapter) Lock(name string) (io.Closer, error) { return a.fs.Lock(name)
 func (a fsAdapter) List(name string) ([]string, error) { return a.fs.ReadDir(name) }
 
 // Stat implements vfs.FS.
-func (a fsAdapter) Stat(name string) (vfs.FileInfo, error) { return wrapFileInfo(a.fs.Stat(name)) }
+func (a fsAdapter) Stat(name string) (vfs.FileInfo, error) {
+	// Pebble looks for its obsolete files in the working directory, which may be in a mount that waits for this server.
+	if strings.HasPrefix(name, "MANIFEST-") || strings.HasPrefix(name, "OPTIONS-") {
+		return nil, os.ErrNotExist
+	}
+	return wrapFileInfo(a.fs.Stat(name))
+}
 
 // PathBase implements vfs.FS.
 func (a fsAdapter) PathBase(p string) string { return path.Base(p) }

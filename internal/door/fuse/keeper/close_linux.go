@@ -3,6 +3,7 @@ package keeper
 import (
 	"os"
 	"strconv"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -68,18 +69,23 @@ func (c *closeTable) releaseLocks(w *fuseconn.Waiting) {
 }
 
 // closeInherited closes the files of a mount that this process has from its parent. Its own children would close them while
-// nobody answers.
+// nobody answers. It waits only until the descriptors are gone, not for the mount's replies.
 func closeInherited(dev uint64) {
 	entries, _ := os.ReadDir("/proc/self/fd") // without /proc, no keeper can be started
 	for _, e := range entries {
-		fd, _ := strconv.Atoi(e.Name())
-		flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0)
-		if fd <= unix.Stderr || err != nil || flags&unix.FD_CLOEXEC != 0 {
-			continue
-		}
-		var st unix.Statx_t
-		if unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, 0, &st) == nil && unix.Mkdev(st.Dev_major, st.Dev_minor) == dev {
-			_ = unix.Close(fd) // the parent's close reports an error
+		if fd, _ := strconv.Atoi(e.Name()); fd > unix.Stderr && isInheritedFrom(fd, dev) {
+			go func() { _ = unix.Close(fd) }() // the parent's close reports an error
+			for isInheritedFrom(fd, dev) {
+				time.Sleep(time.Millisecond)
+			}
 		}
 	}
+}
+
+func isInheritedFrom(fd int, dev uint64) bool {
+	if flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0); err != nil || flags&unix.FD_CLOEXEC != 0 {
+		return false
+	}
+	var st unix.Statx_t
+	return unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, 0, &st) == nil && unix.Mkdev(st.Dev_major, st.Dev_minor) == dev
 }
