@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/strakefs/strake/test/harness"
 	"github.com/strakefs/strake/test/servers"
 )
@@ -134,6 +136,7 @@ func crashInOutage(w *world, s step) error {
 	if err := host.server.Signal(syscall.SIGKILL); err != nil {
 		return err
 	}
+	_ = unix.Unmount(m.dir(), unix.MNT_FORCE) // it fails for a busy mount, but ends the copy's wait for the next server
 	<-ended
 	host.stop(syscall.SIGKILL)
 	undo()

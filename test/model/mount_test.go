@@ -43,7 +43,7 @@ func (m *mount) at(p string, fn func(local string) error) error {
 }
 
 func (m *mount) attach() (err error) {
-	if err := os.MkdirAll(m.dir(), 0o755); err != nil {
+	if err := os.Mkdir(m.dir(), 0o755); err != nil && !errors.Is(err, os.ErrExist) { // a stat would wait for a parked mount
 		return err
 	}
 	earlier := m.timesMounted()

@@ -170,6 +170,7 @@ var operations = []operation{
 
 	{name: "take-turns", feature: "locks", weight: 2, door: can[opener], via: can[opener], draw: drawRepeated, run: takeTurns, anyVolume: true},
 	{name: "lock-through-restart", feature: "crashes", weight: 1, door: can[nfs4Door], via: can[opener], draw: drawLocked, run: lockThroughRestart},
+	{name: "mount-through-restart", feature: "crashes", weight: 2, door: can[*mount], via: can[opener], draw: drawMountRestart, run: mountThroughRestart, anyVolume: true},
 	{name: "dav-lock", door: can[opener], run: davLock, anyVolume: true},
 	{name: "volume-overwrite", door: can[putter], via: can[downloader], run: overwrite, anyVolume: true},
 	{name: "recall", door: can[patcher], via: can[nfs4Door], run: recall},
