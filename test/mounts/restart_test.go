@@ -341,6 +341,10 @@ func TestFurtherMountsReturn(t *testing.T) {
 		s.run("mount", dir, "-o", "ro")
 	}
 	s.run("umount", removed)
+	if s.end(syscall.SIGUSR2); !isMounted(kept) {
+		t.Error("a restart has unmounted an unused mount")
+	}
+	s.start()
 	s.restart(syscall.SIGKILL)
 	wantFile(t, blocked+"/file", "text")
 
