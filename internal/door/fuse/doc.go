@@ -26,6 +26,7 @@
 //     process have invalidated their kernel caches: see publish.go.
 //   - K5: A lock is granted after every earlier change has been invalidated, and the kernel has the locked
 //     file's size (D18): see size.go. Dirty pages are written back before a write lock is released.
+//   - K6: A process that resumes a mount invalidates what earlier ones have let the kernel cache: see kernelcache.go.
 //
 // Virtual inodes (fsapi.FirstVirtualIno) are neither cached nor mapped. The inodes of a snapshot never change,
 // and are cached until the snapshot is deleted.
@@ -34,6 +35,13 @@
 //
 // Server.Sync makes everything durable that was written through the mount (D33). pageWriter gets the dirty pages
 // out of the kernel, with the processes of helper.go. HookSync lets sync(2) reach the barrier.
+//
+// # Restarts
+//
+// A mount outlives its process. What the kernel cannot tell the next one is in a mountstate.State, which is valid at every
+// instant: handles, locks (heldlocks.go), and changes that may not be durable (namelog.go, unsynced.go). Server.Park
+// leaves the mount to its keeper. FindParked, Parked.Resume and Recover continue it, and repeat those changes (redo.go,
+// redonames.go) or report them as lost (losses.go).
 //
 // # Goroutines
 //
@@ -48,5 +56,6 @@
 //
 // The only locks held during calls of vfs or the kernel are dirHandle.mu, which serializes the readers of an
 // open directory, fileHandle.opening, raw.scanning, raw.syncing and those of pageWriter. invalidator.mu is
-// taken before negativeEntries.mu. raw.locks, renameLog.mu and table.mu are leaves.
+// taken before negativeEntries.mu. raw.locks, renameLog.mu and table.mu are leaves. heldLocks.mu,
+// kernelCache.mu, nameLog.mu and unsyncedFiles.mu are taken before those of the tables.
 package fuse
