@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -46,6 +47,7 @@ func playKubelet(k *kube) {
 	playWholeVolume(k)
 	playRepair(k)
 	playUpgrade(k)
+	playRestart(k)
 	playLoss(k)
 	for _, m := range mountinfo.Table("self") {
 		if _, foreign := mountinfo.At(inherited, m.At); !foreign {
@@ -201,7 +203,7 @@ func container(volume string) (inside string, stop func()) {
 	}
 }
 
-// killMount kills the process behind all mounts, and waits for its end. Nothing is unsaved then, or an unpublish would fail.
+// killMount kills the process behind all mounts and its keeper, which ends the connection. Nothing is unsaved then, or an unpublish would fail.
 func killMount() {
 	shell(os.Getenv("STRAKE") + " spool")
 	killMountNow()
@@ -209,16 +211,62 @@ func killMount() {
 
 func killMountNow() {
 	pid := mountProcess()
+	must(syscall.Kill(pid, syscall.SIGSTOP)) // or it would start another keeper
+	for _, keeper := range strings.Fields(string(got(exec.Command("pgrep", "-P", fmt.Sprint(pid)).Output()))) {
+		killProcess(got(strconv.Atoi(keeper)))
+	}
+	killProcess(pid)
+}
+
+func killProcess(pid int) {
 	must(syscall.Kill(pid, syscall.SIGKILL))
+	awaitExit(pid)
+}
+
+func awaitExit(pid int) {
 	eventually(func() error {
 		if threads, _ := os.ReadDir(fmt.Sprint("/proc/", pid, "/task")); len(threads) > 1 {
-			return errors.New("the mount process is still there")
+			return fmt.Errorf("process %d is still there", pid)
 		}
 		return nil
 	})
 }
 
-// playRepair kills the process behind the mounts. Pods come and go afterwards without harm to others.
+// playRestart has a pod keep a file open while the process behind its mount is killed, and then replaced by a driver of
+// another generation. A token stands in for the program: both are part of the generation.
+func playRestart(k *kube) {
+	v, late := k.create(claim("restart", 16*mib, many)), k.create(claim("next", 16*mib, many))
+	at := k.give(v, many, "a", false)
+	log := got(os.Create(at + "/log"))
+	add := func(word string) {
+		got(log.WriteString(word))
+		must(log.Sync())
+	}
+	add("one ")
+	shell(os.Getenv("STRAKE") + " spool") // as in killMount
+	killProcess(mountProcess())
+	k.give(late, many, "next", false) // a call that waits for the mount must not keep the driver from continuing it
+	add("two ")
+
+	old := mountProcess()
+	shell("STRAKE_SERVER= STRAKE_TOKEN_FILE= " + os.Getenv("STRAKE") + " token create next --role admin --data /run/data >/run/token")
+	must(os.Setenv("STRAKE_TOKEN_FILE", "/run/token"))
+	k.kill()
+	k.start()
+	awaitExit(old)
+	add("three")
+	must(log.Close())
+	b := k.publish(v, many, "b", true)
+	want(read(b+"/log") == "one two three", "the file has %q", read(b+"/log"))
+	k.take(late, "next")
+	k.give(late, many, "next", false)
+	own := got(filepath.Glob(mountsDir + "/*/kubernetes"))
+	want(len(own) == 1, "the volume has several caches: %q", own)
+	k.take(v, "a", "b")
+	k.take(late, "next")
+}
+
+// playRepair ends the connection behind the mounts. Pods come and go afterwards without harm to others.
 func playRepair(k *kube) {
 	v, late := k.create(claim("repair", 16*mib, many)), k.create(claim("late", 16*mib, many))
 	a, b, s := k.give(v, many, "a", false), k.publish(v, many, "b", true), k.publish(v, many, "s", false)

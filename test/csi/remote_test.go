@@ -144,14 +144,14 @@ func playRemote(k *kube) {
 	w.end(a + "/log")
 	want(read(reader+"/f") == "one", "pods see different files")
 
-	// The process behind the mount dies: new programs of running containers go on, as they had it.
+	// The process behind the mount dies with its keeper: new programs of running containers go on, as they had it.
 	pod := exec.Command("unshare", "-m", "--propagation", "private", "sh", "-c",
 		"exec 2>&1; mount --bind "+reader+" /mnt; echo; read killed; for i in $(seq 600); do cat /mnt/f 2>/dev/null && break; sleep 0.2; done; touch /mnt/g")
 	stdin, stdout := got(pod.StdinPipe()), got(pod.StdoutPipe())
 	must(pod.Start())
 	got(stdout.Read(make([]byte, 1)))
 	old := got(os.Open(a)) // stays on the dead connection, however soon the driver mounts again
-	must(syscall.Kill(mountProcess(), syscall.SIGKILL))
+	killMountNow()
 	want(syscall.Fstatfs(int(old.Fd()), new(syscall.Statfs_t)) != nil, "the process is still there")
 	_ = old.Close()
 	must(stdin.Close())

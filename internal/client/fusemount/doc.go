@@ -23,13 +23,14 @@
 //
 // # Repair
 //
-// A mount whose process has exited is parked, and a new process continues it. It is dead if that does not happen in time. Inside a container, Repair stacks a working mount on top of the
-// dead one. That does not work in a directory with shared propagation, such as kubelet's: the new mount would
+// A mount whose process has exited is parked, and a new process continues it. It is dead if that does not happen in time.
+// Inside a container, Repair stacks a working mount on top of the dead one.
+// That does not work in a directory with shared propagation, such as kubelet's: the new mount would
 // propagate to all peers of the dead one, and so would its unmount, and kubelet unmounts a subPath only once.
 // There Repair inserts the working mount beneath the dead one, and then detaches the dead one.
 //
 // # State
 //
-// The kernel's mount tables show which volumes are mounted and where they are
-// used. The mount processes keep their spools in the host's usual place, so that any later generation delivers them.
+// The kernel's mount tables show which volumes are mounted and where they are used.
+// The mount processes keep their spools in the host's usual place, so that any later generation delivers them.
 package fusemount

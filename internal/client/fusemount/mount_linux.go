@@ -19,56 +19,57 @@ import (
 // probeTimeout is how long Probe waits for statfs before it assumes that the mount is waiting for its server.
 const probeTimeout = time.Second
 
-// Probe detects FUSE mounts whose process has exited. The zero value is ready, and safe for concurrent use.
+// Probe detects FUSE mounts whose connection has ended. The zero value is ready, and safe for concurrent use.
 type Probe struct {
 	mu      sync.Mutex
-	pending map[string]bool // directories with a statfs in progress; guarded by mu
+	pending map[string]*statfsCall // by directory; guarded by mu
 }
 
-// Alive reports whether the process that serves dir is running. A dead mount fails at once, so a mount that hangs
-// counts as alive. At most one goroutine is left blocked on each directory.
+// statfsCall is a statfs in progress, which all probes of its directory share.
+type statfsCall struct {
+	deadline time.Time
+	done     chan struct{} // closed when alive is set
+	alive    bool
+}
+
+// Alive reports whether dir is served or parked. A dead mount fails at once, so a mount that hangs counts as alive. At most
+// one goroutine is left blocked on each directory.
 func (p *Probe) Alive(dir string) bool {
-	if !p.begin(dir) {
-		return true
-	}
-	answer := make(chan bool, 1)
-	go func() { // blocks until the server is reachable or the mount process exits
-		defer p.end(dir)
-		answer <- connected(dir)
-	}()
+	alive, _ := p.check(dir)
+	return alive
+}
+
+// check is Alive, and also reports whether the mount hangs.
+func (p *Probe) check(dir string) (alive, hangs bool) {
+	c := p.begin(dir)
 	select {
-	case alive := <-answer:
-		return alive
-	case <-time.After(probeTimeout):
-		return true
+	case <-c.done:
+		return c.alive, false
+	case <-time.After(time.Until(c.deadline)):
+		return true, true
 	}
 }
 
-// Hangs reports whether a call of Alive has left a goroutine blocked on dir.
-func (p *Probe) Hangs(dir string) bool {
+// begin returns the call for dir that is in progress, or starts one.
+func (p *Probe) begin(dir string) *statfsCall {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.pending[dir]
-}
-
-// begin registers a probe of dir. It returns false if an earlier probe is still blocked.
-func (p *Probe) begin(dir string) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.pending[dir] {
-		return false
+	if c := p.pending[dir]; c != nil {
+		return c
 	}
 	if p.pending == nil {
-		p.pending = map[string]bool{}
+		p.pending = map[string]*statfsCall{}
 	}
-	p.pending[dir] = true
-	return true
-}
-
-func (p *Probe) end(dir string) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	delete(p.pending, dir)
+	c := &statfsCall{deadline: time.Now().Add(probeTimeout), done: make(chan struct{})}
+	p.pending[dir] = c
+	go func() { // blocks until the server is reachable or the connection ends
+		c.alive = connected(dir)
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		delete(p.pending, dir)
+		close(c.done)
+	}()
+	return c
 }
 
 // connected calls statfs on dir, and returns false if the error shows that the FUSE connection is broken.

@@ -45,14 +45,17 @@ type Mounter struct {
 	o           Options
 	generation  string
 	probe       Probe
-	needsRepair atomic.Bool // set when volume finds a dead mount, so that Tend runs a repair
+	needsRepair atomic.Bool // set when serve replaces a dead mount, so that Tend runs a repair
 	repairMu    sync.Mutex  // taken before mu
 
-	mu          sync.Mutex           // serializes mounts, bind mounts and unmounts
-	idle        map[string]time.Time // when each mount point became unused; guarded by mu
-	nextUpgrade map[string]time.Time // when to try again to take over each mount of another generation; guarded by mu
+	mu   sync.Mutex           // serializes mounts, bind mounts and unmounts
+	idle map[string]time.Time // when each mount point became unused; guarded by mu
 
-	copyMu sync.Mutex // taken after mu
+	// processMu serializes the starts and ends of mount processes. It is taken after mu, whose holder may wait for a parked mount.
+	processMu   sync.Mutex
+	nextUpgrade map[string]time.Time // when to try again to take over each mount of another generation; guarded by processMu
+
+	copyMu sync.Mutex // taken after processMu
 	copied bool       // copySelf has succeeded; guarded by copyMu
 }
 
@@ -116,6 +119,8 @@ func (m *Mounter) volume(ctx context.Context, name string) (dir string, err erro
 	case ".", "..":
 		return "", fsapi.Errorf(fsapi.Invalid, "%q is not a valid Strake volume name", name)
 	}
+	m.processMu.Lock()
+	defer m.processMu.Unlock()
 	dir = filepath.Join(m.o.Dir, m.generation, escaped)
 	for _, o := range m.mounted() { // a second mount would have a second page cache
 		if o.At != dir && filepath.Base(o.At) == escaped && m.probe.Alive(o.At) && m.upgrade(ctx, o) {
@@ -124,11 +129,8 @@ func (m *Mounter) volume(ctx context.Context, name string) (dir string, err erro
 		}
 	}
 	delete(m.idle, dir)
-	if o, ok := mountinfo.At(mountinfo.Table("self"), dir); ok && m.Has(o) {
-		if m.probe.Alive(dir) {
-			return dir, nil
-		}
-		m.needsRepair.Store(true) // Tend will see only the new process, but must repair the bind mounts of the old one
+	if o, ok := mountinfo.At(mountinfo.Table("self"), dir); ok && m.Has(o) && m.probe.Alive(dir) {
+		return dir, nil
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil && !errors.Is(err, os.ErrExist) { // a dead mount causes EEXIST
 		return "", err
@@ -238,9 +240,12 @@ const (
 	unmountTimeout = 30 * time.Second
 )
 
-// Tend maintains the mounts until ctx ends. It continues those whose process is outdated or has exited, repairs dead ones, including those inside
-// containers, and unmounts unused volumes. It also has the spools of ended mounts delivered.
+// Tend maintains the mounts until ctx ends. It continues those whose process is outdated or has exited, repairs dead ones,
+// including those inside containers, and unmounts unused volumes. It also has the spools of ended mounts delivered.
 func (m *Mounter) Tend(ctx context.Context) {
+	var serving sync.WaitGroup
+	defer serving.Wait()
+	serving.Go(func() { m.keepAllServed(ctx) }) // on its own, since all the rest may wait for a parked mount
 	healthy := false // start with a repair, since a predecessor may have left dead mounts
 	pause := pollInterval
 	var lastWarning string
@@ -248,7 +253,6 @@ func (m *Mounter) Tend(ctx context.Context) {
 	for {
 		own := m.mounted()
 		for _, o := range own {
-			m.keepServed(ctx, o)
 			healthy = healthy && m.probe.Alive(o.At)
 		}
 		if m.needsRepair.Swap(false) || !healthy {
@@ -333,6 +337,8 @@ func (m *Mounter) unmountIdle(ctx context.Context, o mountinfo.Mount, used func(
 	if slices.ContainsFunc(mountinfo.Table("self"), used) {
 		return nil
 	}
+	m.processMu.Lock()
+	defer m.processMu.Unlock()
 	m.idle[o.At] = time.Now() // if the unmount fails, retry after idleTimeout
 	if m.probe.Alive(o.At) {
 		ctx, cancel := context.WithTimeout(ctx, unmountTimeout)

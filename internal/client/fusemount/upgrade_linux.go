@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/mountinfo"
 )
 
@@ -25,7 +26,7 @@ func (m *Mounter) isCurrent(dir string) bool {
 }
 
 // serve starts a process of this generation for the mount point dir. That continues a parked mount, and with replace
-// one that another process serves.
+// one that another process serves. REQUIRES m.processMu.
 func (m *Mounter) serve(ctx context.Context, volume, dir string, replace bool) error {
 	args := []string{"mount", "--server=" + m.o.Server, "--volume=" + volume, "--options=fsname=" + m.o.Name + ":" + filepath.Base(dir)}
 	if m.o.CA != "" {
@@ -34,13 +35,19 @@ func (m *Mounter) serve(ctx context.Context, volume, dir string, replace bool) e
 	if replace {
 		args = append(args, "--replace")
 	}
-	if err := m.strake(ctx, append(args, "--", m.outside(dir))...); err != nil {
+	before, wasMounted := mountinfo.At(mountinfo.Table("self"), dir)
+	err := m.strake(ctx, append(args, "--", m.outside(dir))...)
+	if after, _ := mountinfo.At(mountinfo.Table("self"), dir); wasMounted && after.Dev != before.Dev {
+		m.needsRepair.Store(true) // Tend will see only the new mount, but must repair the bind mounts of the old one
+	}
+	if err != nil {
 		return err
 	}
 	return os.WriteFile(dir+servedSuffix, []byte(m.generation), 0o600)
 }
 
-// upgrade has this generation take over the mount of an earlier one, and reports whether it serves that now. REQUIRES m.mu.
+// upgrade has this generation take over the mount of an earlier one, and reports whether it serves that now.
+// REQUIRES m.processMu.
 func (m *Mounter) upgrade(ctx context.Context, o mountinfo.Mount) bool {
 	if m.isCurrent(o.At) {
 		return true
@@ -66,17 +73,30 @@ func (m *Mounter) upgrade(ctx context.Context, o mountinfo.Mount) bool {
 	return true
 }
 
+// keepAllServed calls keepServed for each mount until ctx ends.
+func (m *Mounter) keepAllServed(ctx context.Context) {
+	for {
+		for _, o := range m.mounted() {
+			m.keepServed(ctx, o)
+		}
+		if clock.Sleep(ctx, clock.Real, pollInterval) != nil {
+			return
+		}
+	}
+}
+
 // keepServed starts a process for a mount that has an outdated one, or may have none.
 func (m *Mounter) keepServed(ctx context.Context, o mountinfo.Mount) {
-	if !m.probe.Alive(o.At) {
+	alive, hangs := m.probe.check(o.At)
+	if !alive {
 		return
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	m.processMu.Lock()
+	defer m.processMu.Unlock()
 	if now, _ := mountinfo.At(mountinfo.Table("self"), o.At); now.Dev != o.Dev {
 		return
 	}
-	if wasCurrent := m.isCurrent(o.At); m.upgrade(ctx, o) && !wasCurrent || !m.probe.Hangs(o.At) {
+	if wasCurrent := m.isCurrent(o.At); m.upgrade(ctx, o) && !wasCurrent || !hangs {
 		return
 	}
 	// It is parked, or waits for the server. In the second case the new process fails at once.
