@@ -51,26 +51,27 @@ func Supervised() bool {
 }
 
 // Restarting reports whether systemd stops this service in order to start it again, and has stored descriptors for the
-// next process. The signal alone does not tell a restart from a stop.
-func Restarting() bool {
+// next process. The signal alone does not tell a restart from a stop. It returns an error if systemd does not answer.
+func Restarting() (bool, error) {
 	cgroups, _ := os.ReadFile("/proc/self/cgroup") // without it there is no unit
 	unit, scope := unitOf(string(cgroups))
 	if unit == "" {
-		return false
+		return false, nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	systemctl := func(args ...string) []string {
+	systemctl := func(args ...string) ([]string, error) {
 		cmd := exec.CommandContext(ctx, "systemctl", append([]string{scope}, args...)...)
 		cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "NOTIFY_SOCKET=") })
-		out, _ := cmd.Output() // after an error it counts as a stop
-		return strings.Fields(string(out))
+		out, err := cmd.Output()
+		return strings.Fields(string(out)), err
 	}
-	if job := systemctl("list-jobs", "--no-legend", "--", unit); !slices.Contains(job, "restart") && !slices.Contains(job, "start") {
-		return false
+	job, err := systemctl("list-jobs", "--no-legend", "--", unit)
+	if !slices.Contains(job, "restart") && !slices.Contains(job, "start") {
+		return false, err
 	}
-	stored := systemctl("show", "--value", "--property=NFileDescriptorStore", "--", unit)
-	return len(stored) == 1 && stored[0] != "0"
+	stored, err := systemctl("show", "--value", "--property=NFileDescriptorStore", "--", unit)
+	return len(stored) == 1 && stored[0] != "0", err
 }
 
 // unitOf returns the service that a process with this /proc/PID/cgroup belongs to, and the flag of systemctl that

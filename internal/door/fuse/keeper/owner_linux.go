@@ -365,7 +365,11 @@ func StopByTerm() Stop {
 		return StopLasting
 	case !sdnotify.Supervised():
 		return StopUnknown
-	case sdnotify.Restarting():
+	}
+	switch restarts, err := sdnotify.Restarting(); {
+	case err != nil: // a dead mount point after a stop does less harm than dead containers after a restart
+		return StopUnknown
+	case restarts:
 		return StopRestart
 	}
 	return StopLasting
