@@ -358,7 +358,12 @@ func (c *mountCmd) background(g *globals, server, secret string) error {
 	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
 		return err
 	}
-	log, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
+	own := name
+	if mount.Running(c.Dir) { // that process keeps its log unless this one replaces it
+		own = fmt.Sprint(name, ".", os.Getpid())
+		defer os.Remove(own)
+	}
+	log, err := os.OpenFile(own, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
@@ -381,6 +386,7 @@ func (c *mountCmd) background(g *globals, server, secret string) error {
 	defer stop()
 	line, _ := bufio.NewReader(out).ReadString('\n') // empty if the process has exited
 	if word, hides, _ := strings.Cut(strings.TrimSpace(line), " "); word == mountedMarker {
+		_ = os.Rename(own, name) // the mount works without a log
 		return c.mounted(g, hides == "true")
 	}
 	_ = cmd.Wait()
