@@ -123,7 +123,7 @@ func (d *Driver) existingMount(ctx context.Context, volume string) (string, erro
 	if err != nil {
 		return "", err
 	}
-	isVolume := func(name string) bool { return cmp.Or(name, byDefault.Name) == cmp.Or(volume, byDefault.Name) }
+	isVolume := func(name string) bool { return cmp.Or(name, byDefault.Name) == volume }
 	if dir := fusemount.ServerMount(filepath.Join(d.o.Host, d.o.Remote.Data), d.o.Host, isVolume); dir != "" && d.probe.Alive(dir) {
 		return dir, nil
 	}

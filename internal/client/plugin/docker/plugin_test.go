@@ -5,7 +5,9 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -48,8 +50,8 @@ func TestOptions(t *testing.T) {
 	}
 }
 
-// A container keeps its volume though the plugin and the server are killed, and the volume stays
-// while anybody uses it.
+// A container keeps its open files though the plugin and the server are killed. It gets its volume back after a crash that has
+// also ended the keeper. The volume stays while anybody uses it.
 func TestKilled(t *testing.T) {
 	harness.Slow(t)
 	r := newRig(t)
@@ -69,8 +71,16 @@ func TestKilled(t *testing.T) {
 	}
 
 	r.run("flush")
+	c.open("<" + dir + "/f")
 	r.plugin.Kill()
 	r.server.Kill()
+	c.start("cat <&3")
+	r.serve()
+	if said := c.output(); said != "hello" {
+		t.Errorf("after a crash: %s", said)
+	}
+
+	r.killWithKeepers()
 	if said := c.run("cat " + dir + "/f"); said == "hello" {
 		t.Error("the server is still there")
 	}
@@ -114,7 +124,8 @@ func (r *rig) dropConnection() {
 	_ = conn.Close()
 }
 
-// With --via fuse and --server, a program in a container keeps its files open though the plugin and the server are killed.
+// With --via fuse and --server, a program in a container keeps its files open though the plugin and the server are killed,
+// and the plugin is upgraded.
 func TestRemote(t *testing.T) {
 	harness.Slow(t)
 	r := prepareRig(t)
@@ -134,10 +145,7 @@ func TestRemote(t *testing.T) {
 	if said := c.run("mount --bind " + at + " " + dir + " && echo one >" + dir + "/f"); said != "" {
 		t.Fatal(said)
 	}
-	if _, err := fmt.Fprintf(c.in, "exec 3>>%s/f\n", dir); err != nil {
-		t.Fatal(err)
-	}
-	c.run("true") // the shell has opened the file
+	c.open(">>" + dir + "/f")
 	r.plugin.Kill()
 	r.server.Kill()
 	c.start("echo two >&3 && sync " + dir + "/f && cat " + dir + "/f")
@@ -146,6 +154,18 @@ func TestRemote(t *testing.T) {
 	r.plug()
 	if said := c.output(); said != "one two" {
 		t.Errorf("after a restart: %q", said)
+	}
+
+	// A token stands in for the program: both are part of the generation.
+	r.via[3] = filepath.Join(r.dir, "token")
+	if err := os.WriteFile(r.via[3], []byte(r.run("token", "create", "next", "--role", "admin")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	r.plugin.Kill()
+	r.plug()
+	harness.Until(t, "the plugin has taken the mount over", func() bool { return strings.Contains(r.plugin.Output(), "has taken over") })
+	if said := c.run("echo three >&3 && sync " + dir + "/f && cat " + dir + "/f"); said != "one two three" {
+		t.Errorf("after an upgrade: %q", said)
 	}
 	if _, failed := r.ask("Remove", object{"Name": "data"}); !strings.Contains(failed, "in use by 1 container") {
 		t.Errorf("removed: %q", failed)
@@ -160,6 +180,54 @@ func TestRemote(t *testing.T) {
 		return err
 	})
 	r.must("Remove", object{"Name": "data"})
+}
+
+// Containers share the page cache of the server's mount, unless its options would restrict or widen what they may do.
+func TestServerMount(t *testing.T) {
+	r := newRig(t)
+	device := func(path string) uint64 {
+		t.Helper()
+		var st syscall.Stat_t
+		if err := syscall.Stat(path, &st); err != nil {
+			t.Fatal(err)
+		}
+		return st.Dev
+	}
+	mount := func(name string, args ...string) string {
+		dir := filepath.Join(r.dir, name)
+		r.run(append([]string{"mount", dir}, args...)...)
+		return dir
+	}
+	start := func(name string, options object) uint64 {
+		r.must("Create", object{"Name": name, "Opts": options})
+		return device(r.must("Mount", object{"Name": name, "ID": "1"})["Mountpoint"].(string))
+	}
+	end := func(name string) { r.must("Unmount", object{"Name": name, "ID": "1"}) }
+
+	r.run("volume", "create", "other")
+	other := mount("other", "--volume", "other")
+	unfit := []uint64{device(other)}
+	for _, option := range []string{"ro", "noexec", "suid", "noallow_other"} {
+		unfit = append(unfit, device(mount(option, "-o", option)))
+	}
+	own := start("a", nil)
+	if slices.Contains(unfit, own) {
+		t.Fatalf("a container has the mount %d of %d", own, unfit)
+	}
+	suits := mount("suits")
+	if start("b", nil) != own {
+		t.Error("two containers have different mounts")
+	}
+	end("a")
+	end("b")
+	if start("a", nil) != device(suits) || start("c", object{"volume": "other"}) != device(other) {
+		t.Error("a container does not have the server's mount")
+	}
+	end("a")
+	if err := os.WriteFile(filepath.Join(suits, "docker/a/f"), nil, 0o600); err != nil {
+		t.Errorf("the server's mount has ended with the container: %v", err)
+	}
+	end("c")
 }
 
 // A symlink that a container has created cannot redirect a mount to another directory of the host.

@@ -51,11 +51,14 @@ func prepareRig(t *testing.T) *rig {
 		return new(net.Dialer).DialContext(ctx, "unix", r.socket())
 	}}}
 	t.Cleanup(func() {
-		for _, p := range []*harness.Process{r.plugin, r.server} {
-			if p != nil {
-				_ = p.Stop() // the test may have killed it
-				fmt.Fprint(t.Output(), p.Output())
-			}
+		if r.plugin != nil {
+			_ = r.plugin.Stop() // the test may have killed it
+			fmt.Fprint(t.Output(), r.plugin.Output())
+		}
+		if r.server != nil {
+			_ = r.server.Signal(os.Interrupt) // SIGTERM would park the mounts that are in use
+			harness.Until(t, "the server has exited", r.server.Exited)
+			fmt.Fprint(t.Output(), r.server.Output())
 		}
 		if out, err := exec.Command("sh", "-c", `cut -d" " -f2 /proc/self/mounts | grep "^$0/" | sort -r | xargs -r umount -l`, dir).CombinedOutput(); err != nil {
 			t.Errorf("unmount: %v, %s", err, out)
@@ -90,6 +93,15 @@ func (r *rig) start(word string, args ...string) *harness.Process {
 
 func (r *rig) serve() {
 	r.server = r.start("ready", "serve", "--data", r.data(), "--listen", r.listen)
+}
+
+// killWithKeepers kills the server so that its mounts end.
+func (r *rig) killWithKeepers() {
+	r.t.Helper()
+	if out, err := exec.Command("sh", "-ec", "kill -STOP $0; pkill -KILL -P $0", fmt.Sprint(r.server.Pid())).CombinedOutput(); err != nil {
+		r.t.Fatalf("%v, %s", err, out)
+	}
+	r.server.Kill()
 }
 
 func (r *rig) plug() {
@@ -165,6 +177,15 @@ func newContainer(t *testing.T) *container {
 func (c *container) end() {
 	_ = c.in.Close()
 	_ = c.cmd.Wait()
+}
+
+// open has the shell open descriptor 3 by a redirection.
+func (c *container) open(redirection string) {
+	c.t.Helper()
+	if _, err := fmt.Fprintf(c.in, "exec 3%s; echo\n", redirection); err != nil {
+		c.t.Fatal(err)
+	}
+	c.output()
 }
 
 // run runs a command there. What it prints is one line.
