@@ -61,10 +61,15 @@ func Restarting() (bool, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	systemctl := func(args ...string) ([]string, error) {
-		cmd := exec.CommandContext(ctx, "systemctl", append([]string{scope}, args...)...)
-		cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "NOTIFY_SOCKET=") })
-		out, err := cmd.Output()
-		return strings.Fields(string(out)), err
+		for {
+			cmd := exec.CommandContext(ctx, "systemctl", append([]string{scope}, args...)...)
+			cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "NOTIFY_SOCKET=") })
+			out, err := cmd.Output()
+			// systemd signals the service's other processes after this one, and may find the command among them.
+			if signalled := cmd.ProcessState != nil && !cmd.ProcessState.Exited(); !signalled {
+				return strings.Fields(string(out)), err
+			}
+		}
 	}
 	job, err := systemctl("list-jobs", "--no-legend", "--", unit)
 	if !slices.Contains(job, "restart") && !slices.Contains(job, "start") {
