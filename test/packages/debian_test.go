@@ -17,7 +17,8 @@ var debianScript string
 const oldRelease = "29713188"
 
 // A life of the Debian package, under systemd: an old release is installed, configured and filled; then
-// it is upgraded, hung, removed and purged. It runs in a virtual machine, on a copy of this one's files.
+// it is upgraded. A program keeps its files while the server is restarted, upgraded, killed, hung and misconfigured. At last
+// it is removed and purged. It runs in a virtual machine, on a copy of this one's files.
 func TestDebian(t *testing.T) {
 	harness.NightlyOnly(t)
 	if _, err := os.Stat("/lib/systemd/systemd"); err != nil {
