@@ -48,12 +48,19 @@ run(async () => {
     const { volumes } = JSON.parse(server.strake('volume', 'list', '--json'))
     if (!volumes.some(v => v.name === asked.volume)) server.strake('volume', 'create', asked.volume)
   }
-  server.strake(
-    'mount',
-    mount,
-    ...(asked.volume ? ['--volume', asked.volume] : []),
-    ...(asked.options ? ['--options', asked.options] : []),
-  )
+  const mountWith = (...options) =>
+    server.strake(
+      'mount',
+      mount,
+      ...(asked.volume ? ['--volume', asked.volume] : []),
+      `--options=${options.filter(Boolean).join(',')}`,
+    )
+  try {
+    mountWith('restart_timeout=0', asked.options) // no server follows this one, so programs must not wait for one
+  } catch (err) {
+    if (!err.message.includes('restart_timeout=0')) throw err
+    mountWith(asked.options) // an older release, whose mounts end with it
+  }
 
   const existed = fs.readdirSync(mount).length > 0
   output('path', mount)

@@ -172,6 +172,9 @@ func TestKilledServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	harness.Until(t, "the server is gone", func() bool { return syscall.Kill(pid, 0) != nil })
+	if os.WriteFile(filepath.Join(at, "late"), nil, 0o644) == nil {
+		t.Error("a write succeeds without a server")
+	}
 	if j.end() || !strings.Contains(j.log.String(), "Not everything") {
 		t.Errorf("the job was told:\n%s", &j.log)
 	}
