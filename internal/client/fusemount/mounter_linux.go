@@ -122,15 +122,15 @@ func (m *Mounter) volume(ctx context.Context, name string) (dir string, err erro
 	m.processMu.Lock()
 	defer m.processMu.Unlock()
 	dir = filepath.Join(m.o.Dir, m.generation, escaped)
-	for _, o := range m.mounted() { // a second mount would have a second page cache
-		if o.At != dir && filepath.Base(o.At) == escaped && m.probe.Alive(o.At) && m.upgrade(ctx, o) {
-			dir = o.At
-			break
-		}
-	}
 	delete(m.idle, dir)
 	if o, ok := mountinfo.At(mountinfo.Table("self"), dir); ok && m.Has(o) && m.probe.Alive(dir) {
 		return dir, nil
+	}
+	for _, o := range m.mounted() { // a second mount would have a second page cache
+		if filepath.Base(o.At) == escaped && m.probe.Alive(o.At) && m.upgrade(ctx, o) {
+			delete(m.idle, o.At)
+			return o.At, nil
+		}
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil && !errors.Is(err, os.ErrExist) { // a dead mount causes EEXIST
 		return "", err
@@ -246,7 +246,7 @@ func (m *Mounter) Tend(ctx context.Context) {
 	var serving sync.WaitGroup
 	defer serving.Wait()
 	serving.Go(func() { m.keepAllServed(ctx) }) // on its own, since all the rest may wait for a parked mount
-	healthy := false // start with a repair, since a predecessor may have left dead mounts
+	healthy := false                            // start with a repair, since a predecessor may have left dead mounts
 	pause := pollInterval
 	var lastWarning string
 	var spoolsDue time.Time // zero: no spool is waiting

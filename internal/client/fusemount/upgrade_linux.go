@@ -52,9 +52,6 @@ func (m *Mounter) upgrade(ctx context.Context, o mountinfo.Mount) bool {
 	if m.isCurrent(o.At) {
 		return true
 	}
-	if time.Now().Before(m.nextUpgrade[o.At]) {
-		return false
-	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), processTimeout) // an interrupt would end the mount
 	defer cancel()
 	name, err := m.volumeName(o.Source)
@@ -96,7 +93,8 @@ func (m *Mounter) keepServed(ctx context.Context, o mountinfo.Mount) {
 	if now, _ := mountinfo.At(mountinfo.Table("self"), o.At); now.Dev != o.Dev {
 		return
 	}
-	if wasCurrent := m.isCurrent(o.At); m.upgrade(ctx, o) && !wasCurrent || !hangs {
+	isDue := !m.isCurrent(o.At) && !time.Now().Before(m.nextUpgrade[o.At])
+	if isDue && m.upgrade(ctx, o) || !hangs {
 		return
 	}
 	// It is parked, or waits for the server. In the second case the new process fails at once.
