@@ -217,9 +217,14 @@ func (m *remoteMount) free() error {
 	if err := m.fs.CanClose(); err != nil {
 		return fmt.Errorf("%w: free some space or connect to the server, and try again", err)
 	}
-	there, _ := mountinfo.At(mountinfo.Table("self"), m.rec.Dir)
-	if binds := mountinfo.Binds(there.Dev, m.rec.Dir); m.o.Embedded && m.server.Attached() && len(binds) > 0 { // as the Docker plugin makes
-		return fmt.Errorf("%s is bound at %s, where a container may use it: end that first. --force cuts it off", m.rec.Dir, binds[0].At)
+	if m.o.Embedded && m.server.Attached() {
+		there, _ := mountinfo.At(mountinfo.Table("self"), m.rec.Dir)
+		for _, b := range mountinfo.Binds(there.Dev, m.rec.Dir) { // as the Docker plugin makes
+			// A container with the machine's root at /host, as the managed plugin, has a copy that goes with the mount.
+			if isCopy := b.Root == "/" && b.At != m.rec.Dir && strings.HasSuffix(b.At, m.rec.Dir); !isCopy {
+				return fmt.Errorf("%s is bound at %s, where a container may use it: end that first. --force cuts it off", m.rec.Dir, b.At)
+			}
+		}
 	}
 	return m.server.Free()
 }
