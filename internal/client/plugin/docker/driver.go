@@ -73,6 +73,9 @@ type Driver struct {
 	hostMounts string // Options.Mounts as the server sees it
 	remote     *fusemount.Mounter
 	probe      fusemount.Probe
+	// replaced holds, by Docker volume, the dead mountinfo.Mount that its containers may still have. The source of the new mount
+	// differs if only one of them is from existingMount.
+	replaced sync.Map
 
 	// By Docker volume, repaired holds the device of the mount that was last installed in its containers, and
 	// lastError the error that was last logged. Only the goroutine of Monitor uses them.

@@ -35,6 +35,9 @@ func (d *Driver) mount(ctx context.Context, p location) error {
 		if err := fusemount.Detach(at); err != nil {
 			return err
 		}
+		if !moved && m.Type == fusemount.Type && !d.isClientMount(m) {
+			d.replaced.Store(p.name, m)
+		}
 		return d.mount(ctx, p) // mounts may be stacked
 	}
 	via, err := d.via(ctx)
@@ -171,6 +174,7 @@ func (d *Driver) unmount(ctx context.Context, name string) error {
 			return err
 		}
 	}
+	d.replaced.Delete(name)
 	_ = os.Remove(at) // may fail in a managed plugin, where it can be in use under another path
 	if err := d.refs.removeAll(name); err != nil {
 		return err
@@ -226,11 +230,12 @@ func (d *Driver) isClientMount(m mountinfo.Mount) bool { return d.remote.Has(m) 
 func (d *Driver) repair(ctx context.Context, name string) error {
 	at := filepath.Join(d.o.Mounts, name)
 	m, ok := mountinfo.At(mountinfo.Table("self"), at)
-	if !ok || kernelmount.IsNFS(m.Type) || d.isClientMount(m) { // NFS reconnects, and d.remote repairs its own
+	_, wasReplaced := d.replaced.Load(name)
+	if !ok || kernelmount.IsNFS(m.Type) || d.isClientMount(m) && !wasReplaced { // NFS reconnects, and d.remote repairs its own
 		return nil
 	}
 	alive := d.probe.Alive(at)
-	if alive && d.repaired[name] == m.Dev {
+	if alive && d.repaired[name] == m.Dev && !wasReplaced {
 		return nil
 	}
 	defer d.locks.Lock(name)()
@@ -249,24 +254,28 @@ func (d *Driver) repair(ctx context.Context, name string) error {
 	if m, ok = mountinfo.At(mountinfo.Table("self"), at); !ok {
 		return nil // its last container has ended meanwhile
 	}
+	dead := m
+	if old, ok := d.replaced.LoadAndDelete(name); ok {
+		dead = old.(mountinfo.Mount)
+	}
+	showsVolume := func(o mountinfo.Mount) bool { return o.Same(m) || o.Same(dead) && o.Dev == dead.Dev }
 	var errs []error
 	for _, t := range mountinfo.Others() {
-		errs = append(errs, d.repairContainer(t, m, at))
+		errs = append(errs, d.repairContainer(t, showsVolume, m, at))
 	}
 	d.repaired[name] = m.Dev // even after an error, which a retry would only repeat
 	return errors.Join(errs...)
 }
 
-// repairContainer replaces a container's dead mounts of a volume with the live mount m. They show the same
-// directory as m, but have another device number.
-func (d *Driver) repairContainer(t mountinfo.Namespace, m mountinfo.Mount, at string) error {
+// repairContainer replaces a container's dead mounts of a volume with the live mount m. They have another device number.
+func (d *Driver) repairContainer(t mountinfo.Namespace, showsVolume func(mountinfo.Mount) bool, m mountinfo.Mount, at string) error {
 	var done []string
 	for _, o := range t.Table {
-		if !o.Same(m) || d.isPluginMount(o.At) || slices.Contains(done, o.At) {
+		if !showsVolume(o) || d.isPluginMount(o.At) || slices.Contains(done, o.At) {
 			continue
 		}
 		done = append(done, o.At)
-		if top, _ := mountinfo.At(t.Table, o.At); !top.Same(m) || top.Dev == m.Dev {
+		if top, _ := mountinfo.At(t.Table, o.At); !showsVolume(top) || top.Dev == m.Dev {
 			continue
 		}
 		nested := func(in mountinfo.Mount) bool { return strings.HasPrefix(in.At, strings.TrimSuffix(o.At, "/")+"/") }

@@ -84,9 +84,13 @@ func TestKilled(t *testing.T) {
 	if said := c.run("cat " + dir + "/f"); said == "hello" {
 		t.Error("the server is still there")
 	}
+	if err := syscall.Unmount(filepath.Join(r.dir, "mounts/.volumes/main"), syscall.MNT_DETACH); err != nil { // as a stop does
+		t.Fatal(err)
+	}
 	r.serve()
+	r.run("mount", filepath.Join(r.dir, "mnt")) // the plugin prefers it to the mount that the container has had
 	r.plug()
-	if said := c.run("until cat " + dir + "/f 2>/dev/null; do sleep 0.1; done; touch " + dir + "/g"); !strings.HasPrefix(said, "hello") || !strings.Contains(said, "Read-only") {
+	if said := c.run("for i in $(seq 1200); do cat " + dir + "/f 2>/dev/null && break; sleep 0.1; done; touch " + dir + "/g"); !strings.HasPrefix(said, "hello") || !strings.Contains(said, "Read-only") {
 		t.Errorf("after a restart: %s", said)
 	}
 
@@ -95,6 +99,7 @@ func TestKilled(t *testing.T) {
 	}
 	c.end()
 	r.must("Unmount", object{"Name": "data", "ID": "one"})
+	r.run("umount", filepath.Join(r.dir, "mnt"))
 	if table, err := os.ReadFile("/proc/self/mounts"); err != nil || strings.Contains(string(table), r.dir) {
 		t.Errorf("still mounted: %v, %s", err, table)
 	}
