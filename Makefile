@@ -48,6 +48,7 @@ bench: build ## compare with a loopback mount of the same disk
 	$(GO) run ./bench
 
 nightly: build ## what is too long for CI: race-built servers, a rolling upgrade, new model seeds, chaos, real buckets, arm64; needs root
+	@tools/needs acceptance
 	@tools/needs deploy
 	@tools/needs test
 	@tools/test nightly
