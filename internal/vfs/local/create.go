@@ -112,8 +112,12 @@ func (fs *FS) createOnce(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name
 		a, f, err = fs.Create(ctx, c, dir, name, nn, flags)
 		return a, err
 	})
-	if err == nil && f == nil {
+	switch {
+	case err == nil && f == nil:
 		f, err = fs.Open(ctx, c, a.Ino, flags&^(vfs.OpenExcl|vfs.OpenTrunc))
+	case err != nil && f != nil:
+		_ = f.Close() // nothing was written
+		return a, nil, err
 	}
 	return a, f, err
 }

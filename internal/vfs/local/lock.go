@@ -193,7 +193,7 @@ func (t *LockTable) set(ctx context.Context, handle *file, l vfs.Lock, wait bool
 		}
 		h, reserved := il.findConflict(&l), t.blockedByGrace(il, &l)
 		if h == nil && needsOneCache {
-			h = il.findOtherCache(&l, handle.cred.Client)
+			h, reserved = il.findOtherCache(&l, handle.cred.Client), reserved || t.keepsOverlapping(n.ino, &l)
 		}
 		if l.Type == vfs.LockNone || h == nil && !reserved {
 			if l.Reclaim { // under a new owner

@@ -112,8 +112,8 @@ func (t *LockTable) KeepFiles(inos []fsapi.Ino, grace time.Duration) {
 	t.keep(kept, grace)
 }
 
-func (t *LockTable) keep(kept map[*vfs.Lock]fsapi.Ino, grace time.Duration) (release func()) {
-	release = func() {
+func (t *LockTable) keep(kept map[*vfs.Lock]fsapi.Ino, grace time.Duration) func() {
+	release := func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		for l, ino := range kept {
@@ -127,10 +127,14 @@ func (t *LockTable) keep(kept map[*vfs.Lock]fsapi.Ino, grace time.Duration) (rel
 			t.kept[ino] = append(t.kept[ino], l)
 		}
 	}
-	if len(kept) > 0 {
-		time.AfterFunc(grace, release)
+	if len(kept) == 0 {
+		return release
 	}
-	return release
+	timer := time.AfterFunc(grace, release)
+	return func() {
+		timer.Stop()
+		release()
+	}
 }
 
 // YieldLocks releases all locks of the matching doors, and keeps them as LockTable.Keep does. It is for a mount whose

@@ -1,6 +1,7 @@
 package local
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -34,6 +35,11 @@ func (il *inodeLocks) findOtherCache(l *vfs.Lock, client fsapi.ClientID) *vfs.Lo
 		}
 	}
 	return nil
+}
+
+// keepsOverlapping reports whether a lock on l's range is kept for a mount that restarts, with its page cache. REQUIRES t.mu.
+func (t *LockTable) keepsOverlapping(ino fsapi.Ino, l *vfs.Lock) bool {
+	return slices.ContainsFunc(t.kept[ino], func(k *vfs.Lock) bool { return !k.Flock && overlaps(k, l) })
 }
 
 // sharesCache reports whether two lock owners are on one mount, or for NFS on one machine. The clients are those of NFSv4.
