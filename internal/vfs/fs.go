@@ -71,8 +71,8 @@ type FS interface {
 	//
 	// Mknod, Link, Unlink, Rmdir, Rename, Setattr, Setxattr, Removexattr, and Create with OpenExcl store c.Call.Request with a
 	// successful change. If the request is already stored, they return the cached result and ignore their arguments. So each
-	// takes effect once, even across a crash or failover. Other calls ignore the request. A failed Setattr may have made some of its changes: it stores the request last, after it has flushed a
-	// file whose size or times it sets.
+	// takes effect once, even across a crash or failover. Other calls ignore the request. A failed Setattr may have made some
+	// of its changes: it stores the request last, after it has flushed a file whose size or times it sets.
 	//
 	// The result of Mknod, Link and Setattr is the inode's current attributes; if it is gone, only Ino and Type (after
 	// Link and Setattr always TypeRegular).
@@ -198,7 +198,7 @@ const (
 	// past every cache (D35). It does not count for tiering. Servers before 0.27.0 ignore it.
 	OpenUncached OpenFlags = 1 << 15
 	// OpenReclaim is for FS.Open of a file that a mount had open before a restart. It may write to it even if it has been
-	// moved to the trash. A session may use it only while it succeeds another.
+	// moved to the trash. A session may use it only while it succeeds another, or if it is a node's.
 	OpenReclaim OpenFlags = 1 << 16
 )
 

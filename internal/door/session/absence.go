@@ -1,6 +1,10 @@
 package session
 
-import "time"
+import (
+	"time"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
 
 // A failover makes all clients wait for those that may still reclaim. So a session's record says when that is in vain:
 // its client has long been silent, or it ends with a node and has nothing open.
@@ -23,6 +27,7 @@ func (s *session) currentAbsence() absence {
 	silent := s.silentFor()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	silent = min(silent, s.srv.o.Clock.Now().Sub(s.lastHello))
 	unused := len(s.files) == 0 && s.reclaimed && (s.lastUsed.IsZero() || s.srv.o.Clock.Now().Sub(s.lastUsed) >= idleAfter)
 	if len(s.files) > 0 {
 		s.lastUsed = s.srv.o.Clock.Now()
@@ -37,6 +42,25 @@ func (s *session) updateAbsence() {
 	}
 }
 
+// clearSilence precedes a new connection, for whose locks and cache leases the next server must wait.
+func (s *session) clearSilence() error {
+	s.mu.Lock()
+	s.lastHello = s.srv.o.Clock.Now()
+	s.mu.Unlock()
+	if s.silentFor() >= LockLease && s.srv.o.Unreachable != nil { // that may be on its way to the record
+		if !s.ending.TryLock() {
+			return errReturning
+		}
+		s.ending.Unlock() //nolint:staticcheck // later saves see lastHello
+	}
+	if s.storedAbsence.Load().Silent && s.save() != nil {
+		return errReturning
+	}
+	return nil
+}
+
+var errReturning = fsapi.Errorf(fsapi.Busy, "the client's return is not stored yet")
+
 // noteOpenLocked follows the open of a file. REQUIRES s.mu.
 func (s *session) noteOpenLocked() {
 	if s.rec.Node == "" {
@@ -49,14 +73,18 @@ func (s *session) noteOpenLocked() {
 	}
 }
 
-// dropRestarted stops the wait for the earlier sessions of a node's mount that has begun anew.
-func (srv *Server) dropRestarted(by *record) {
+// endRestarted ends the earlier sessions of a node's mount that has begun anew as the session id.
+func (srv *Server) endRestarted(id fsapi.SessionID, by *record) {
+	isEarlier := func(r *record) bool { return by.Node != "" && r.Node == by.Node && r.Dir == by.Dir }
 	srv.mu.Lock()
-	defer srv.mu.Unlock()
 	for id, a := range srv.missing {
-		if by.Node != "" && a.Node == by.Node && a.Dir == by.Dir {
-			a.dead = true
-			srv.missing[id] = a
+		a.dead = a.dead || isEarlier(&a.record)
+		srv.missing[id] = a
+	}
+	srv.mu.Unlock()
+	for _, s := range srv.allSessions() {
+		if s.id != id && isEarlier(&s.rec) && s.silentFor() > 0 {
+			srv.endSession(s, 0)
 		}
 	}
 }

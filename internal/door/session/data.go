@@ -29,7 +29,7 @@ func openFile(ctx context.Context, s *session, req *message.Open, _ []byte) (mes
 	if req.Flags&(vfs.OpenWrite|vfs.OpenTrunc) != 0 && s.rec.ReadOnly {
 		return nil, errReadOnlyToken
 	}
-	flags := s.openFlags(req)
+	flags := req.Flags
 	done, err := s.alreadyApplied(ctx, req.Ino, req.IsRetransmit, &req.Data)
 	if err != nil {
 		return nil, err
@@ -37,7 +37,7 @@ func openFile(ctx context.Context, s *session, req *message.Open, _ []byte) (mes
 	if done {
 		flags &^= vfs.OpenTrunc
 	}
-	f, err := s.fs().Open(ctx, s.localCred(req.Cred, fsapi.Call{Write: req.Data}), req.Ino, flags)
+	f, err := s.open(ctx, s.localCred(req.Cred, fsapi.Call{Write: req.Data}), req.Ino, flags)
 	if err != nil {
 		return nil, err
 	}

@@ -35,6 +35,9 @@ func (srv *Server) Serve(conn net.Conn, client Client) error {
 		if s, err = srv.resolveSession(&hello, client); err != nil {
 			return nil, nil, err
 		}
+		if err := s.clearSilence(); err != nil {
+			return nil, nil, err
+		}
 		if hello.Session == s.id {
 			s.established.Store(true)
 		}
@@ -61,8 +64,6 @@ func (srv *Server) Serve(conn net.Conn, client Client) error {
 	}
 	if !s.attach(&h) {
 		c.Close()
-	} else if s.storedAbsence.Load().Silent {
-		s.updateAbsence()
 	}
 	return c.Serve(&h)
 }
@@ -91,6 +92,9 @@ func (srv *Server) resolveSession(hello *message.Hello, client Client) (*session
 	}
 	srv.mu.Lock()
 	s := srv.sessions[hello.Session]
+	if hello.Session == 0 && hello.Predecessor != 0 {
+		s = srv.unusedSuccessorLocked(hello.Predecessor, caller.credentialID)
+	}
 	stored, isMissing := srv.missing[hello.Session]
 	full := len(srv.sessions) >= maxSessions
 	srv.mu.Unlock()
@@ -131,7 +135,11 @@ func (srv *Server) resolveSession(hello *message.Hello, client Client) (*session
 	srv.startMoveGrace(p)
 	if isMissing {
 		stored.VolumeID = vol.ID
-		return srv.addSession(newSession(srv, hello.Session, vol, stored.record, granted, hello, false))
+		s = newSession(srv, hello.Session, vol, stored.record, granted, hello, false)
+		if hello.Predecessor != 0 { // the last server has kept the locks to its end, and the grace period does now
+			s.beginSuccession(&succession{predecessor: hello.Predecessor})
+		}
+		return srv.addSession(s)
 	}
 	id, r := newID(), record{Volume: vol.Name, VolumeID: vol.ID, Host: hello.Host, Dir: hello.Dir, Since: srv.o.Clock.Now(), ReadOnly: client.ReadOnly}
 	r.CredentialID, r.Confined = caller.credentialID, caller.confined
@@ -141,12 +149,18 @@ func (srv *Server) resolveSession(hello *message.Hello, client Client) (*session
 	if err := srv.saveRecord(srv.ctx, id, &r); err != nil {
 		return nil, err
 	}
-	s, err = srv.addSession(newSession(srv, id, vol, r, granted, hello, true))
-	if err == nil && hello.Predecessor != 0 && hello.Predecessor != id {
-		srv.succeed(s, hello.Predecessor)
+	s = newSession(srv, id, vol, r, granted, hello, true)
+	succeeds := hello.Predecessor != 0 && hello.Session == 0
+	s.established.Store(succeeds) // that may take longer than handshakeGrace
+	if _, err := srv.addSession(s); err != nil {
+		return nil, err
 	}
-	srv.dropRestarted(&r)
-	return s, err
+	if succeeds {
+		srv.succeed(s, hello.Predecessor)
+		s.established.Store(s.isSucceeding())
+	}
+	srv.endRestarted(id, &r)
+	return s, nil
 }
 
 // resume checks the credential of a new connection, and gives the session its rights.

@@ -48,7 +48,7 @@ func (s *session) keepLocks(inos []fsapi.Ino) {
 // recordRelayedLock stores the file of an OpSetLock in the record, if that takes a relayed lock. It must precede the call.
 func (s *session) recordRelayedLock(head []byte) error {
 	var q message.Lock
-	if !strings.HasPrefix(s.rec.Host, RelayHostPrefix) || message.Unmarshal(head, &q) != nil { // the call reports that
+	if !strings.HasPrefix(s.rec.Host, RelayHostPrefix) || !isNode(s) || message.Unmarshal(head, &q) != nil { // the call reports that
 		return nil
 	}
 	f, err := s.file(q.Handle)
@@ -76,7 +76,7 @@ func (s *session) pruneRelayed() {
 	s.relaying.Lock()
 	defer s.relaying.Unlock()
 	was := *s.relayed.Load()
-	if k, ok := s.vol.Local.(lockKeeper); len(was) == 0 || !ok || k.KeepsLocks() {
+	if k, ok := s.vol.Local.(lockKeeper); len(was) == 0 || !ok || k.KeepsLocks() || !s.hasReclaimed() {
 		return
 	}
 	s.mu.Lock()
@@ -91,7 +91,7 @@ func (s *session) pruneRelayed() {
 	}
 }
 
-// endRecord stores the end of a session. With unknown, this server has never had its locks.
+// endRecord stores the end of a session. With unknown, this server may not have had all its locks.
 func (srv *Server) endRecord(id fsapi.SessionID, r *record, unknown bool) error {
 	if err := srv.bury(r, unknown); err != nil {
 		return err

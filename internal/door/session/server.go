@@ -215,10 +215,10 @@ func (srv *Server) expireSessions() {
 			case silent >= LockLease && s.superseded.Load() && s.rights.Load().isDevice():
 				srv.endSession(s, 0)
 			default:
-				s.updateAbsence()
-				s.pruneRelayed()
 				s.revokeContendedLocks(silent)
 				s.revokeUnreachableLocks() // a file may have been moved out of the client's reach
+				s.updateAbsence()
+				s.pruneRelayed()
 			}
 		}
 	}
@@ -255,7 +255,7 @@ func (srv *Server) endSession(s *session, silent time.Duration) {
 		return
 	}
 	s.stopCalls()
-	if err := srv.endRecord(s.id, new(s.currentRecord()), false); err != nil {
+	if err := srv.endRecord(s.id, new(s.currentRecord()), !s.hasReclaimed()); err != nil {
 		srv.o.Log.Warn("cannot store the end of a client's session: its locks stay until that succeeds", "host", s.rec.Host, "err", err)
 		return
 	}

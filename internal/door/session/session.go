@@ -43,7 +43,7 @@ type session struct {
 	canResend     atomic.Bool // the client resends staged writes on request
 	canFollowMove atomic.Bool // message.Hello.CanFollowMove
 	superseded    atomic.Bool // see supersedeLocked
-	established   atomic.Bool // the client has named the session in a Hello, so it knows of it
+	established   atomic.Bool // the client has named the session, or its predecessor, in a Hello
 
 	succession    atomic.Pointer[succession]  // nil unless the session reclaims the state of a predecessor
 	relayed       atomic.Pointer[[]fsapi.Ino] // record.Relayed; replaced under relaying
@@ -63,6 +63,7 @@ type session struct {
 	reclaimed  bool            // the client has nothing left to reclaim
 	conns      [2]*rpc.Server  // control and bulk; nil: lost
 	lastSeen   time.Time       // valid while both connections are lost
+	lastHello  time.Time       // of the newest handshake
 	lastUsed   time.Time       // when a file was last open, if the record has a Node; zero: never
 	requests   map[string]bool // the slots of the duplicate request cache that a mount has used
 	slots      map[uint32]*slot

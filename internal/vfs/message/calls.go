@@ -133,6 +133,7 @@ type Hello struct {
 	// CanWriteBack means that the client is a mount, and handles NoticeWriteBack.
 	CanWriteBack bool
 	// Predecessor is the session of an earlier process of the same mount, which a new session ends and takes over from.
+	// The client repeats it until it sends OpReclaimed.
 	Predecessor fsapi.SessionID
 	// Node names the node in whose server process the mount runs; "": it has a process of its own.
 	Node string

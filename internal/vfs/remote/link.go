@@ -269,8 +269,11 @@ func (fs *FS) connect(ctx context.Context) (*link, error) {
 	l := &link{}
 	l.idle.L = &l.mu
 	w, first, err := fs.handshake(ctx, l)
+	if err == nil && !w.Succeeds {
+		fs.succession.CompareAndSwap(successionPending, successionBroken)
+	}
 	if err == nil && first && w.Succeeds {
-		fs.succeeding.Store(true)
+		fs.succession.Store(successionPending)
 	} else if err == nil && (w.State != message.StateLive || fs.reclaimPending) {
 		err = fs.reclaim(l, w.State == message.StateNew && !first)
 		fs.reclaimPending = err != nil && w.State != message.StateRestored // the server repeats StateRestored until a reclaim completes
@@ -297,7 +300,7 @@ func (fs *FS) handshake(ctx context.Context, l *link) (w message.Welcome, first 
 		CanWriteBack: fs.o.WriteBack != nil, Node: fs.o.Node,
 	}
 	fs.mu.Unlock()
-	if first = hello.Session == 0; first {
+	if first = hello.Session == 0; first || fs.Succession().Pending() {
 		hello.Predecessor = fs.o.Predecessor
 	}
 	if l.control, err = fs.dial(ctx, &hello, &w); err != nil {

@@ -191,7 +191,7 @@ func (f *file) SetLock(ctx context.Context, l vfs.Lock, wait bool) error {
 	case err != nil && changed:
 		f.restoreLocksOrLeave(ctx, l)
 	case err == nil && l.Type != vfs.LockNone:
-		if err = f.checkUsable(); err != nil { // it was closed meanwhile, or has lost another lock
+		if err = cmp.Or(f.checkUsable(), f.fs.Succession().check(&l)); err != nil { // it was closed meanwhile, or has lost another lock
 			f.inode.recordLock(unlockedRange(l, l.Start, l.End), f)
 			f.restoreLocksOrLeave(ctx, l)
 		}

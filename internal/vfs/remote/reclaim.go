@@ -42,7 +42,9 @@ func (fs *FS) reclaim(l *link, ended bool) error {
 	if err := fs.dirLease.replay(l); err != nil {
 		return err
 	}
-	b.callBestEffort(message.OpReclaimed, &message.Empty{})
+	if !fs.Succession().Pending() { // else there is more to reclaim, until Succession.End
+		b.callBestEffort(message.OpReclaimed, &message.Empty{})
+	}
 	return b.linkError()
 }
 

@@ -145,10 +145,10 @@ type FS struct {
 	lockHolders       lockHolders
 	nfsClients        nfsClients
 	lossReports       lossReports
-	endingSession     atomic.Bool // Close ends the session: a connection that is lost then is not made again
-	succeeding        atomic.Bool // see Succession.Pending
-	expectsSuccessor  atomic.Bool // see Succession.Expect
-	hasRoamingClients atomic.Bool // message.Hello.HasRoamingClients
+	succession        atomic.Int32 // successionPending, successionBroken or 0
+	endingSession     atomic.Bool  // Close ends the session: a connection that is lost then is not made again
+	expectsSuccessor  atomic.Bool  // see Succession.Expect
+	hasRoamingClients atomic.Bool  // message.Hello.HasRoamingClients
 	cachedOpens       cachedOpens
 	idMap             atomic.Pointer[idMap] // nil: ids are not translated
 	revoked           atomic.Pointer[error] // the server has said that the credential has ended; nil: it has not
@@ -210,7 +210,8 @@ func (fs *FS) Volume() string {
 func (fs *FS) Close(ctx context.Context) error {
 	lost := fs.dirLease.shutdown(ctx)
 	err := fs.replay.commitAll(ctx)
-	if fs.endingSession.Store(true); err == nil && !fs.expectsSuccessor.Load() && (fs.linked.Load() || fs.o.Timeout == 0) {
+	isLeft := fs.expectsSuccessor.Load() || fs.Succession().Pending()
+	if fs.endingSession.Store(true); err == nil && !isLeft && (fs.linked.Load() || fs.o.Timeout == 0) {
 		bye, cancel := context.WithTimeout(ctx, 5*time.Second)
 		_ = fs.call(bye, message.OpBye, &message.Empty{}, &message.Empty{}) // else the server ends the session when it is silent for long
 		cancel()

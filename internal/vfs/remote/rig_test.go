@@ -63,7 +63,13 @@ type rig struct {
 // records are those of sessions, on a disk that may be slow or fail.
 type records struct {
 	*meta.Store
-	saving atomic.Pointer[func() error] // called before one is saved; nil: nothing is
+	saving   atomic.Pointer[func() error] // called before one is saved; nil: nothing is
+	endDelay atomic.Int64                 // nanoseconds that the next end of a session takes
+}
+
+func (r *records) EndSession(ctx context.Context, id fsapi.SessionID) error {
+	time.Sleep(time.Duration(r.endDelay.Swap(0)))
+	return r.Store.EndSession(ctx, id)
 }
 
 func (r *records) SaveSession(ctx context.Context, id fsapi.SessionID, value []byte) error {

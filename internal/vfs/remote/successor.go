@@ -5,11 +5,18 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
 // Succession passes a mount's session from one process to the next. Safe for concurrent use.
 type Succession struct{ fs *FS }
+
+// The states of FS.succession until Succession.End.
+const (
+	successionPending = iota + 1
+	successionBroken  // the server has stopped keeping the locks, so others may have had them
+)
 
 // Succession returns that of the FS.
 func (fs *FS) Succession() Succession { return Succession{fs} }
@@ -25,14 +32,22 @@ func (s Succession) Session() (id fsapi.SessionID, volumeCreated time.Time) {
 // Pending reports whether the server keeps the locks and unlinked files of Options.Predecessor. The caller must then open
 // those files with vfs.OpenReclaim, take the locks with vfs.Lock.Reclaim, and call End, within seconds. Other clients may be
 // waiting meanwhile, and no change may be made.
-func (s Succession) Pending() bool { return s.fs.succeeding.Load() }
+func (s Succession) Pending() bool { return s.fs.succession.Load() == successionPending }
 
 // End lets the server release what was not reclaimed.
 func (s Succession) End(ctx context.Context) error {
-	if !s.fs.succeeding.Swap(false) {
+	if s.fs.succession.Swap(0) == 0 {
 		return nil
 	}
 	return s.fs.call(ctx, message.OpReclaimed, &message.Empty{}, &message.Empty{})
+}
+
+// check refuses a lock that the server has granted, if it was to continue one that was not kept until then (D13).
+func (s Succession) check(l *vfs.Lock) error {
+	if l.Reclaim && s.fs.succession.Load() == successionBroken {
+		return fsapi.Errorf(fsapi.Lost, "the server has not kept the locks of the mount's last process")
+	}
+	return nil
 }
 
 // Expect makes Close leave the session at the server, with its files and locks, for a successor.
