@@ -42,7 +42,6 @@ func TestPart(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := p.play(); err != nil {
-		p.lost()
 		_ = p.put("over", 1)
 		t.Fatalf("%s: %v", p.id(), err)
 	}
@@ -81,21 +80,14 @@ func (p *player) play() error {
 	return p.at(2)
 }
 
-// event does something in a room until the server does not end meanwhile, and prints it.
+// event does something in a room, and prints it.
 func (p *player) event(room string, do func(e *event) error) error {
-	for {
-		p.events++
-		e := event{ID: fmt.Sprintf("%s#%d", p.id(), p.events), By: p.id(), Room: room}
-		err := do(&e)
-		e.Cut = err != nil
-		e.print()
-		if !p.gone(err) {
-			return err
-		}
-		if err := p.open(); err != nil {
-			return err
-		}
-	}
+	p.events++
+	e := event{ID: fmt.Sprintf("%s#%d", p.id(), p.events), By: p.id(), Room: room}
+	err := do(&e)
+	e.Cut = err != nil
+	e.print()
+	return err
 }
 
 func (e event) print() {
@@ -110,41 +102,15 @@ func fileOf(room string) string { return room + "/file" }
 // signOf is there while somebody has the lock of a room.
 func signOf(room string) string { return "signs/" + room }
 
-// lost says that this process has no lock any more that it kept.
-func (p *player) lost() { event{ID: p.id(), By: p.id(), Room: "kept", Cut: true}.print() }
-
-// fragile says that this process loses its mount when the server is killed.
+// fragile says that a kill of the server may take back what this process has not synced. Its mount and locks stay.
 func (p *player) fragile() bool { return p.Kills && p.Client == "fuse" }
 
-// gone reports whether an error says that the server of a FUSE mount ended. Mounts by NFS
-// must go on.
-func (p *player) gone(err error) bool {
-	return p.fragile() && (errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.ECONNABORTED))
-}
-
-// open waits until the directory is there, and opens it. Whatever was open is lost then, and
-// the locks that this process kept.
-func (p *player) open() error {
-	if p.dir != nil {
-		p.lost()
-		p.dir.Close()
-		if p.log != nil {
-			p.log.Close()
-		}
+// open opens the directory and the log.
+func (p *player) open() (err error) {
+	if p.dir, err = os.OpenRoot(p.Dir); err == nil {
+		p.log, err = p.dir.OpenFile(fileOf(logRoom), os.O_RDWR|os.O_APPEND, 0)
 	}
-	for {
-		var err error
-		if p.dir, err = os.OpenRoot(p.Dir); err == nil {
-			p.log, err = p.dir.OpenFile(fileOf(logRoom), os.O_RDWR|os.O_APPEND, 0)
-		}
-		if err == nil {
-			return nil
-		}
-		if between := p.fragile() && errors.Is(err, fs.ErrNotExist); !between && !p.gone(err) {
-			return err
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
+	return err
 }
 
 // locked is an event under a lock.
@@ -302,9 +268,6 @@ func (p *player) write(name, content string, way int) error {
 		flags |= os.O_TRUNC
 	}
 	f, err := p.dir.OpenFile(to, flags, 0o644)
-	if errors.Is(err, fs.ErrExist) && p.fragile() { // left when the server was killed
-		f, err = p.dir.OpenFile(to, os.O_WRONLY|os.O_TRUNC, 0)
-	}
 	if err != nil {
 		return err
 	}
@@ -325,21 +288,7 @@ func (p *player) write(name, content string, way int) error {
 }
 
 // put leaves a message for other processes: a number that only grows.
-func (p *player) put(name string, n int) error {
-	for {
-		err := p.write(name, strconv.Itoa(n)+"\n", 2)
-		if !p.gone(err) {
-			return err
-		}
-		if err := p.open(); err != nil {
-			return err
-		}
-		// Others may have read the message, and gone on.
-		if was, err := p.message(name); err == nil && was >= n {
-			return nil
-		}
-	}
-}
+func (p *player) put(name string, n int) error { return p.write(name, strconv.Itoa(n)+"\n", 2) }
 
 // message reads a message. One that is being written is 0.
 func (p *player) message(name string) (int, error) {
@@ -358,9 +307,6 @@ func (p *player) message(name string) (int, error) {
 func (p *player) await(name string, n int) error {
 	for pause := 5 * time.Millisecond; ; pause = min(2*pause, 50*time.Millisecond) {
 		is, err := p.message(name)
-		if p.gone(err) {
-			err = p.open()
-		}
 		if err != nil || is >= n {
 			return err
 		}
@@ -412,17 +358,8 @@ func (p *player) ring() error {
 		if err := p.await("message-"+p.All[(me+len(p.All)-1)%len(p.All)], turn); err != nil {
 			return err
 		}
-		again := false
 		err := p.event("ring", func(e *event) error {
 			e.Wrote = turn + 1
-			if again { // the record may have been written before the server ended
-				b, err := p.dir.ReadFile(fileOf(e.Room))
-				if err != nil || string(b) == (record{e.Wrote, e.By}).String() {
-					e.Wrote = 0
-					return err
-				}
-			}
-			again = true
 			return p.replace(e)
 		})
 		if err != nil {
@@ -446,10 +383,6 @@ func (p *player) tryKept() error {
 		switch {
 		case err == nil:
 			if err := p.event("kept", func(e *event) error { e.Beside = c + ".ring"; return nil }); err != nil {
-				return err
-			}
-		case p.gone(err):
-			if err := p.open(); err != nil {
 				return err
 			}
 		case !errors.Is(err, unix.EAGAIN) && !errors.Is(err, unix.EACCES):

@@ -29,7 +29,7 @@ func TestTogether(t *testing.T) {
 	together(t, rounds, 0)
 }
 
-// TestTogetherKilled kills the server meanwhile. Machines that mount by NFS go on and keep
+// TestTogetherKilled kills the server meanwhile. All programs, also those on its own mount, go on and keep
 // their locks, and what was durable is there.
 func TestTogetherKilled(t *testing.T) {
 	rounds, kills := harness.Size(4, 6), 1

@@ -66,10 +66,10 @@ func TestSafeByDefault(t *testing.T) {
 	busy.reach(1)
 
 	one.run("cluster", "init")
-	one.until("the idle mount is a session", func() string {
-		text, err := os.ReadFile("/proc/self/mounts")
-		if !strings.Contains(string(text), "n1/main "+configured+" ") {
-			return fmt.Sprint(string(text), err)
+	one.until("both mounts are sessions", func() string {
+		list := told[api.Clients](one, "client", "mounts").Clients
+		if len(list) != 2 || list[0].Door != "remote" || list[1].Door != "remote" {
+			return fmt.Sprintf("%+v", list)
 		}
 		return ""
 	})
@@ -77,13 +77,13 @@ func TestSafeByDefault(t *testing.T) {
 	storage.join(one, "--role", "storage")
 	one.refused("never gets the keys", "cluster", "voters", "n1", "n2", "n3")
 	four.join(one)
-	one.prints("programs use the mount at "+older, "status")
 	w := newAppender(t, filepath.Join(configured, "log"))
 	w.reach(5)
-	busy.end()
 
 	n.voters(3, one, two, four)
 	w.reach(5)
+	busy.reach(5)
+	busy.end()
 	one.hasCopies("main", "hot:2")
 	one.hasCopies("plain", "hot:2")
 	one.hasCopies("scratch", "hot:1")
