@@ -179,14 +179,15 @@ func TestMountOutlivesNode(t *testing.T) {
 	for _, c := range []struct {
 		what   string
 		leader bool
+		waits  bool // all clients wait for the node, but only for seconds
 		end    func(*machine)
 	}{
-		{"after a follower's stop", false, (*machine).stop},
-		{"after a follower's death", false, (*machine).kill},
-		{"after the leader's stop", true, (*machine).stop},
-		{"after the leader's death", true, (*machine).kill},
+		{"after a follower's stop", false, false, (*machine).stop},
+		{"after a follower's death", false, false, (*machine).kill},
+		{"after the leader's stop", true, false, (*machine).stop},
+		{"after the leader's death", true, true, (*machine).kill},
 	} {
-		if c.leader && !harness.Nightly() {
+		if c.waits && !harness.Nightly() {
 			continue
 		}
 		leader := n.voters(3, all...)
@@ -194,8 +195,8 @@ func TestMountOutlivesNode(t *testing.T) {
 		began := time.Now()
 		c.end(m)
 		holders[m].begin(c.what)
-		if !c.leader && harness.Nightly() { // without the leader all wait
-			holders[m].excludes("before the start "+c.what, dirs[leader])
+		if !c.waits && harness.Nightly() {
+			holders[m].excludes("before the start "+c.what, dirs[all[(slices.Index(all, m)+1)%len(all)]])
 		}
 		m.start()
 		holders[m].await(c.what)

@@ -56,6 +56,8 @@ type Options struct {
 	// Mounted, where set, is called with localmount.Restartable.ID before ready, and Parked when the mount is left to the next process.
 	Mounted func(id string)
 	Parked  func()
+	// BeforePark, if set, is called before a stop parks the mount with open files. Their programs still run.
+	BeforePark func()
 	// Node is remote.Options.Node.
 	Node string
 	// ServersChanged, where set, is called when Dial should ask for the addresses of the servers again. It must not block.

@@ -39,6 +39,9 @@ func (m *remoteMount) unmount(ctx context.Context, again <-chan struct{}, force 
 	defer giveUp()
 	saved := make(chan error, 1)
 	go func() {
+		if ctx.Err() != nil && m.o.BeforePark != nil && keeper.StopOf(ctx) != keeper.StopLasting && m.fs.Session().Succession().HasOpenFiles() {
+			m.o.BeforePark()
+		}
 		if ctx.Err() != nil && m.park(keeper.StopOf(ctx)) && m.o.Parked != nil {
 			m.o.Parked()
 		}

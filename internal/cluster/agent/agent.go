@@ -76,8 +76,9 @@ type Agent struct {
 	// Settings are the shared settings, and the certificates that follow them.
 	Settings *Settings
 
-	term    atomic.Uint64 // of the last heartbeat
-	voterMu sync.Mutex    // held by becomeVoter and tryKeys
+	term    atomic.Uint64        // of the last heartbeat
+	leading atomic.Pointer[Term] // nil: this node is not the leader
+	voterMu sync.Mutex           // held by becomeVoter and tryKeys
 
 	storeID atomic.Pointer[string] // nil until a leader has named it
 	refused atomic.Pointer[error]  // why the leader rejected this node's registration, or nil
@@ -304,6 +305,8 @@ type Lead func(ctx context.Context, p *Part) (closed bool, err error)
 func (l *Agent) serveTerm(ctx context.Context, t *Term, lead Lead) error {
 	t.Gates, t.server = l.proxy.Lead(t.Engine.Done()), l.server
 	t.Settings, t.finder = l.Settings.Node, l.search.finder
+	l.leading.Store(t)
+	defer l.leading.Store(nil)
 	closed, err := lead(ctx, &Part{Host: l.part.Host, Member: l.part.Member, Term: t, history: l.history})
 	l.proxy.StepDown()
 	if !closed {

@@ -41,6 +41,7 @@ type Mounts struct {
 	records     mounttab.Records
 	ended       mounttab.Ended
 	stop        atomic.Pointer[keeper.Stop] // of the process; nil until it stops
+	agent       atomic.Pointer[Agent]       // the last that has mounted; nil: none
 
 	running sync.WaitGroup
 	mu      sync.Mutex
@@ -117,6 +118,7 @@ func (m *Mounts) unmountAll(final bool) {
 func (l *Agent) mountFiles() {
 	if l.Trusted() {
 		l.mounting.Do(func() {
+			l.Mounts.agent.Store(l)
 			l.Mounts.Restore(l.member.Name(), true)
 			l.Mounts.startConfigured(l.member.Name())
 		})
@@ -254,10 +256,27 @@ func (m *Mounts) currentStop() keeper.Stop {
 	return keeper.StopLasting
 }
 
+// handOver has other voters lead before a mount is parked. A leader keeps a session's files for the mount's next process. A
+// new one would make all clients wait for that, and only for seconds.
+func (m *Mounts) handOver() {
+	l := m.agent.Load()
+	if l == nil {
+		return
+	}
+	var steps sync.WaitGroup
+	steps.Go(l.leading.Load().handOver)
+	l.part.Host.each(func(_ uint32, p *runningPart) {
+		if p.agent != nil {
+			steps.Go(p.agent.leading.Load().handOver)
+		}
+	})
+	steps.Wait()
+}
+
 // serveRecorded is serve, and keeps the mount's record for the next process.
 func (m *Mounts) serveRecorded(ctx context.Context, r mounttab.Record, o mount.Options, tried func(error)) {
 	mounted, parked := false, false
-	o.Parked = func() { parked = true }
+	o.Parked, o.BeforePark = func() { parked = true }, m.handOver
 	o.Mounted = func(id string) {
 		if mounted = true; r.ID != "" && r.ID != id {
 			m.ended.Add(m.records, r)

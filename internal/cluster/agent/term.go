@@ -33,7 +33,8 @@ type Term struct {
 	raft      *raft.Node
 	server    *member.Server
 	finder    *locate.Finder
-	successor func() member.NodeID // nil before the store is open
+	successor func() member.NodeID        // nil before the store is open
+	stepDown  atomic.Pointer[func() bool] // nil before the store is open
 	begun     time.Time
 	resigned  atomic.Bool // Leave was called while the node still led
 }
@@ -80,6 +81,25 @@ func (t *Term) RaftID(n member.NodeID) raft.NodeID {
 		return all[i]
 	}
 	return 0
+}
+
+// SetStepDown implements leader.Term.
+func (t *Term) SetStepDown(stepDown func() bool) { t.stepDown.Store(&stepDown) }
+
+// handOverTimeout bounds how long a stopping node waits for the end of its term, which first stores all pending writes.
+const handOverTimeout = 15 * time.Second
+
+// handOver ends the term gracefully if another voter can lead, and waits for that. t may be nil.
+func (t *Term) handOver() {
+	if t == nil {
+		return
+	}
+	if stepDown := t.stepDown.Load(); stepDown != nil && (*stepDown)() {
+		select {
+		case <-t.Engine.Done():
+		case <-time.After(handOverTimeout):
+		}
+	}
 }
 
 // transferTimeout bounds how long a leader that steps down waits for its successor.

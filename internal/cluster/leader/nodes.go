@@ -57,6 +57,8 @@ type Term interface {
 	// SetSuccessor sets the function that chooses the next leader when this one steps down; it returns 0 to
 	// leave the choice to an election.
 	SetSuccessor(func() member.NodeID)
+	// SetStepDown sets the function that begins to shut this server down if another voter can lead, and reports whether it did.
+	SetStepDown(func() bool)
 	// Server is the node's own cluster port, which outlives the term.
 	Server() *member.Server
 }
@@ -241,7 +243,18 @@ func Open(ctx context.Context, o Options) (_ *Nodes, err error) {
 
 // OnStepDown sets the function that shuts this server down gracefully, after which the process determines its
 // role again. It must be called before any loop or door starts.
-func (ns *Nodes) OnStepDown(stop func()) { ns.stepDown = stop }
+func (ns *Nodes) OnStepDown(stop func()) {
+	if ns.stepDown = stop; ns.o.Term == nil {
+		return
+	}
+	ns.o.Term.SetStepDown(func() bool {
+		hasSuccessor := ns.handoverTarget().NodeID != 0
+		if hasSuccessor {
+			stop()
+		}
+		return hasSuccessor
+	})
+}
 
 // Fence is the number of the current term; 0: there is no cluster.
 func (ns *Nodes) Fence() uint64 { return ns.term.Load() }

@@ -50,6 +50,13 @@ func (s Succession) check(l *vfs.Lock) error {
 	return nil
 }
 
+// HasOpenFiles reports whether a successor would have files to reclaim.
+func (s Succession) HasOpenFiles() bool {
+	s.fs.mu.Lock()
+	defer s.fs.mu.Unlock()
+	return len(s.fs.files) > 0
+}
+
 // Expect makes Close leave the session at the server, with its files and locks, for a successor.
 func (s Succession) Expect() { s.fs.expectsSuccessor.Store(true) }
 
