@@ -178,7 +178,7 @@ var layers = []layer{
 	{pkg: "door/fuse/plain", imports: "vfs"},
 	{pkg: "door/fuse/mountstate", imports: "transport/fuseconn"},
 	{pkg: "door/fuse/keeper", imports: "transport/fuseconn door/fuse/mountstate"},
-	{pkg: "door/fuse/mounttab"},
+	{pkg: "door/fuse/mounttab", imports: "door/fuse/keeper"},
 	{pkg: "door/fuse/mounts", imports: "vfs door/fuse door/fuse/keeper door/fuse/mounttab door/localmount core/config"},
 
 	// Programs beside a server.

@@ -24,6 +24,7 @@ var allowedGlobals = map[string]string{
 	"internal/backend/kv/pebble.openFiles":     "the limit of descriptors is of the process, whichever group opens a database",
 	"internal/transport/stream.clients":        "the limit of descriptors is of the process, whichever door accepts a client",
 	"internal/core/osfs.createFor":             "like the umask, it applies to every file that the process creates",
+	"internal/door/fuse.changeOrder":           "the next process repeats the changes of all mounts of this one in one order",
 	"internal/door/localmount.process":         "sync(2) reaches the process once, whichever server, group or client in it has mounted",
 	"internal/door/localmount.hook":            "it serves that one sync(2)",
 	"test/servers.given":                       "ports are of the process, whichever test asks for one",

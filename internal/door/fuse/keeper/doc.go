@@ -13,5 +13,5 @@
 // byte: msgBusy, or msgTake with the descriptors. The taker is then its owner. An owner sends msgQuit to end a keeper,
 // and closes the connection to park. A keeper sends msgEnding if it will not outlive its owner.
 //
-// Only Stop builds on other systems than Linux.
+// There are no keepers on other systems than Linux.
 package keeper

@@ -233,15 +233,27 @@ func (c *Connection) releaseLocked() {
 	c.State.Close()
 }
 
-// removeUnusedSocket removes a keeper's socket, unless a new mount has the device number and listens there.
-func removeUnusedSocket(dev uint64) {
-	c, err := net.Dial("unixgram", socketPath(dev)) // the wrong type, so that no keeper sees a connection
+// probe returns EPROTOTYPE if a socket has a listener, and ECONNREFUSED if it has none. No keeper sees a connection.
+func probe(dev uint64) error {
+	c, err := net.Dial("unixgram", socketPath(dev))
 	if err == nil {
 		_ = c.Close()
 	}
-	if errors.Is(err, unix.ECONNREFUSED) {
+	return err
+}
+
+// removeUnusedSocket removes a keeper's socket, unless a new mount has the device number and listens there.
+func removeUnusedSocket(dev uint64) {
+	if errors.Is(probe(dev), unix.ECONNREFUSED) {
 		_ = os.Remove(socketPath(dev))
 	}
+}
+
+// IsKept reports whether this user has a served or parked mount with a device number, given as in the mount table.
+func IsKept(device string) bool {
+	var major, minor uint32
+	_, err := fmt.Sscanf(device, "%d:%d", &major, &minor)
+	return err == nil && errors.Is(probe(unix.Mkdev(major, minor)), unix.EPROTOTYPE)
 }
 
 // Take returns the parked connection with a device number, which the caller must Keep, Park or Close. It returns

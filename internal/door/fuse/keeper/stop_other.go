@@ -7,3 +7,6 @@ func StopByTerm() Stop { return StopLasting }
 
 // Revive does nothing, because there is no systemd.
 func Revive() {}
+
+// IsKept returns false, because there are no keepers.
+func IsKept(string) bool { return false }

@@ -16,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/core/host"
 	"github.com/strakefs/strake/internal/core/mountinfo"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/door/fuse/keeper"
 )
 
 // Request describes a mount to make.
@@ -57,11 +58,14 @@ func (r *Record) IsAttached() bool {
 // IsWanted reports whether a start should bring the mount back. It should not if somebody has unmounted it.
 func (r *Record) IsWanted() bool { return r.IsAttached() || host.Uptime() < r.Until }
 
-// HasBinds reports whether the recorded mount is also visible elsewhere, as in a container.
-func (r *Record) HasBinds() bool { return len(r.binds()) > 0 }
+// HasBinds reports whether the recorded mount, which must still exist, is also visible elsewhere, as in a container.
+func (r *Record) HasBinds() bool { return len(mountinfo.Binds(r.Device(), r.At)) > 0 }
 
-// binds returns the bind mounts of the recorded mount.
-func (r *Record) binds() []mountinfo.Bind {
+// deadBinds returns the bind mounts of the recorded mount, as in containers, once that has ended.
+func (r *Record) deadBinds() []mountinfo.Bind {
+	if keeper.IsKept(r.Device()) { // by now it is another mount's number
+		return nil
+	}
 	return slices.DeleteFunc(mountinfo.Binds(r.Device(), r.At), func(b mountinfo.Bind) bool { return !b.Strake() || b.Source != r.Source })
 }
 
@@ -127,7 +131,7 @@ func (d Records) End(r *Record, remount time.Duration) {
 	switch {
 	case remount > 0 && !r.Configured:
 		r.Until = host.Uptime() + remount
-	case !r.HasBinds():
+	case len(r.deadBinds()) == 0:
 		d.Remove(r)
 		return
 	}
@@ -142,7 +146,7 @@ type Ended struct {
 
 // Add lists a mount, and removes its record unless containers still have the mount.
 func (e *Ended) Add(d Records, r Record) {
-	if r.Ended, r.Until = true, 0; !r.HasBinds() {
+	if r.Ended, r.Until = true, 0; len(r.deadBinds()) == 0 {
 		d.Remove(&r)
 		return
 	}
@@ -168,7 +172,7 @@ func (e *Ended) DeadBinds() (found []string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.list = slices.DeleteFunc(e.list, func(r Record) bool {
-		binds := r.binds()
+		binds := r.deadBinds()
 		for _, b := range binds {
 			where := b.At
 			if b.PID != "self" {
