@@ -361,7 +361,7 @@ func (c *mountCmd) background(g *globals, server, secret string) error {
 	own := name
 	if mount.Running(c.Dir) { // that process keeps its log unless this one replaces it
 		own = fmt.Sprint(name, ".", os.Getpid())
-		defer os.Remove(own)
+		defer func() { _ = os.Remove(own) }()
 	}
 	log, err := os.OpenFile(own, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {

@@ -51,7 +51,7 @@ func (s *session) clearSilence() error {
 		if !s.ending.TryLock() {
 			return errReturning
 		}
-		s.ending.Unlock() //nolint:staticcheck // later saves see lastHello
+		s.ending.Unlock() // later saves see lastHello
 	}
 	if s.storedAbsence.Load().Silent && s.save() != nil {
 		return errReturning

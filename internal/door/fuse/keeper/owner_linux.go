@@ -79,7 +79,7 @@ func listen(dev uint64) (*os.File, error) {
 		return nil, err
 	}
 	l.SetUnlinkOnClose(false)
-	defer l.Close()
+	defer func() { _ = l.Close() }()
 	return l.File()
 }
 
@@ -264,7 +264,7 @@ func Take(dev uint64, log *slog.Logger) (*Connection, error) {
 	if err != nil {
 		return nil, fsapi.Errorf(fsapi.NotExist, "no process keeps the mount")
 	}
-	defer conn.Close()
+	defer func() { _ = conn.Close() }()
 	if !isOwnUser(rawFD(conn)) {
 		return nil, fsapi.Errorf(fsapi.NotExist, "another user listens on %s", socketPath(dev))
 	}
