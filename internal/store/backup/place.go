@@ -100,7 +100,10 @@ func openBackupBucket(ctx context.Context, n *datadir.Node, where string, owner 
 func openBackupStore(ctx context.Context, store object.Store, where string, owner *identity.Owner, claiming identity.ClaimHook) (*bucket.Drive, error) {
 	if _, err := bucket.ReadIdentity(ctx, store); owner != nil && errors.Is(err, fsapi.NotExist) {
 		if err := bucket.Init(ctx, store, identity.Identity{ID: drives.NewID(), Created: owner.Since, Role: identity.Backup}); err != nil {
-			return nil, err
+			// A requested backup can make the place at the same moment as a starting server. Open checks whose it is.
+			if _, absent := bucket.ReadIdentity(ctx, store); absent != nil {
+				return nil, err
+			}
 		}
 	}
 	return bucket.Open(ctx, bucket.Options{
