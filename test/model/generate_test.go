@@ -121,7 +121,7 @@ func generate(w *world, r request) iter.Seq[step] {
 // tourOf returns operations that a seed's story runs in this order, whatever its features and doors. Chance alone
 // would rarely bring them together.
 func tourOf(seed int, kind string) []string {
-	const fillVolume = "volume-create put create put chmod setxattr symlink snapshot remove "
+	const fillVolume = "volume-create put create put chmod setxattr symlink snapshot sync remove "
 	if kind == cluster && seed%32 == 16 {
 		return strings.Fields(fillVolume + "group-add volume-move trash-restore dirty-rename race-writes bucket-create group-remove")
 	}

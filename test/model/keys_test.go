@@ -50,7 +50,7 @@ func rotateKey(w *world, s step) error {
 	if err := post(w.front, "/v1/admin/keys/rotate", api.KeyRotate{Volume: w.volumeName}); err != nil || s.how != "prune" || w.kind == cluster {
 		return err
 	}
-	if w.restored { // the old keys stay as long as a restore can be undone
+	if w.restored || w.crashed.Load() { // the old keys stay for the undo of a restore, and for what a crash left unrecorded
 		if err := w.front.command("quarantine", "release", "--yes"); err != nil {
 			return err
 		}

@@ -399,9 +399,17 @@ const logPoll = 20 * time.Millisecond
 // stop ends the server with a signal. Its mounts go with it.
 func (m *machine) stop(s syscall.Signal) {
 	m.w.detach(func(mnt *mount) bool { return mnt.host == m && mnt.client != nil })
+	m.endServer(s)
+	m.w.detach(func(mnt *mount) bool { return mnt.host == m })
+}
+
+// endServer is stop without regard for the mounts.
+func (m *machine) endServer(s syscall.Signal) {
+	if s == syscall.SIGKILL {
+		m.w.crashed.Store(true)
+	}
 	m.server.end(s)
 	m.server = nil
-	m.w.detach(func(mnt *mount) bool { return mnt.host == m })
 }
 
 // frozen calls fn while the server stands still, as for a snapshot of a virtual machine.

@@ -62,6 +62,6 @@ func (m *mount) restart(signal syscall.Signal) error {
 		return m.attach()
 	}
 	m.w.detach(func(other *mount) bool { return other.host == m.host && other.key != nil })
-	m.host.server.end(signal)
+	m.host.endServer(signal)
 	return start(m.w, m.host)
 }

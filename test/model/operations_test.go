@@ -47,6 +47,7 @@ var operations = []operation{
 	{name: "gc", weight: 2, run: collect},
 	{name: "fsck", weight: 1, run: fsck},
 	{name: "flush", weight: 2, run: flush},
+	{name: "sync", run: func(w *world, _ step) error { return syncAll(w) }, anyVolume: true},
 
 	{name: "link", feature: "links", weight: 6, door: can[linker], via: anyDoor, draw: drawTwoPaths, run: link, anyVolume: true},
 	{name: "copy", feature: "clones", weight: 8, door: can[copier], via: anyDoor, draw: drawTwoPaths, run: copyFile, anyVolume: true},

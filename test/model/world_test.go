@@ -60,6 +60,7 @@ type world struct {
 	secrets   secrets
 	rebuilt   bool              // the metadata, since the last backup of the data directory
 	restored  bool              // a command has restored the metadata, or kept it with --take-over, at some time
+	crashed   atomic.Bool       // a server has been killed at some time
 	keyFile   string            // opens the keyring; empty: a password does
 	backedUp  []drive           // the drives that the backup of the data directory knows, and that were not replaced since
 	ranShort  bool              // see forgetTrash
