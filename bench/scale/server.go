@@ -90,7 +90,7 @@ func (s *server) stop() error {
 func (s *server) kill() error {
 	err := errors.Join(s.keepCounts(), s.cmd.Process.Kill())
 	_ = s.wait()
-	return errors.Join(err, syscall.Unmount(s.mnt(), syscall.MNT_DETACH))
+	return errors.Join(err, syscall.Unmount(s.mnt(), syscall.MNT_FORCE|syscall.MNT_DETACH))
 }
 
 // keepCounts notes the counts of a server that is about to end.

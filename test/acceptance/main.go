@@ -203,7 +203,7 @@ func (r *rig) stop() error {
 	return err
 }
 
-// kill ends the server with SIGKILL, if it runs.
+// kill ends the server with SIGKILL, if it runs. It ends the mount too, so that the next server has only what is stored.
 func (r *rig) kill() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -213,6 +213,7 @@ func (r *rig) kill() {
 	r.notePeak(r.server)
 	r.server.Process.Kill()
 	r.server.Wait()
+	exec.Command("umount", "--no-canonicalize", "--force", "--lazy", r.mnt).Run()
 	r.log.Close()
 	r.server = nil
 }

@@ -208,6 +208,7 @@ func (d *database) workUntilLoss(provider *servers.Switch, l load, machines ...*
 	if d.alsoLost != nil {
 		d.alsoLost.Kill()
 	}
+	_ = syscall.Unmount(d.mountPoint, syscall.MNT_FORCE) // it is busy, but PostgreSQL no longer waits for the next server
 	bench.Kill()
 	_ = d.server.Signal(syscall.SIGQUIT) // it may have ended by itself
 	harness.Until(t, "PostgreSQL has ended", d.server.Exited)

@@ -31,10 +31,10 @@ func kill(s *harness.Process, mount string) error {
 	return unmount(mount)
 }
 
-// unmount takes down a mount whose server is gone; one that is not there is
-// fine.
+// unmount takes down a mount whose server is gone, and fails the calls that wait for the next one. So that server
+// has only what is stored, and repeats nothing. A mount that is not there is fine.
 func unmount(dir string) error {
-	err := syscall.Unmount(dir, syscall.MNT_DETACH)
+	err := syscall.Unmount(dir, syscall.MNT_FORCE|syscall.MNT_DETACH)
 	if errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.ENOENT) {
 		return nil
 	}
