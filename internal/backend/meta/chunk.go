@@ -204,8 +204,8 @@ func (tx *Tx) moveChunk(m *fsapi.ChunkMove) error {
 }
 
 // Relocate atomically records new segments and points each chunk that is still at From to To, deleting any journal frame at From.
-// It skips chunks that have moved meanwhile, and returns the number moved, or ErrDriveLeft. The change is durable
-// after Sync.
+// It skips chunks that have moved meanwhile, and returns the number moved, or fsapi.Conflict as RecordStored does. The
+// change is durable after Sync.
 func (s *Store) Relocate(ctx context.Context, vol fsapi.VolumeID, segs []fsapi.Segment, moves []fsapi.ChunkMove) (int, error) {
 	moved := 0
 	err := s.updateSegments(ctx, func(w kv.Tx) ([]SegmentChange, error) {

@@ -55,12 +55,21 @@ func putSegment(w kv.Tx, s *fsapi.Segment) {
 	w.Put(segmentKey(nil, tabSegment, s.ID), appendSegment(nil, s))
 }
 
-// putNewSegments records segments, and a pending entry for each that lacks wanted copies. It may return ErrDriveLeft.
+// putNewSegments records segments, and a pending entry for each that lacks wanted copies. It returns fsapi.Conflict,
+// such as ErrDriveLeft, if their data must be stored again.
 func putNewSegments(w kv.Tx, drives driveGuard, segs []fsapi.Segment, adopting bool) error {
 	for i := range segs {
 		seg := &segs[i]
 		if err := drives.checkNewParts(w, nil, seg, adopting); err != nil {
 			return err
+		}
+		// This read is tracked, like PutTombstone's of the record: whichever commits second sees the other.
+		_, dead, err := w.Get(segmentTombstoneKey(seg.ID))
+		if err != nil {
+			return err
+		}
+		if dead && !adopting {
+			return fsapi.Errorf(fsapi.Conflict, "segment %s was given up, because its write took too long", seg.ID)
 		}
 		putSegment(w, seg)
 		if !seg.MatchesPolicy() {

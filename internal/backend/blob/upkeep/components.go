@@ -145,6 +145,10 @@ type collector struct {
 	swept         atomic.Bool // this process has run or requested one
 	triedExcess   DriveBytes  // by FreeCrashLeftovers; guarded by sweepMu
 	quarantineUse quarantineCache
+
+	// abandoned are this process's segments that a sweep has declared dead for their age alone. They keep their
+	// tombstones, which refuse the commit of a writer that has only stalled. Guarded by sweepMu.
+	abandoned map[fsapi.SegmentID]bool
 }
 
 // reencryptor re-encrypts data after a key rotation.
@@ -242,7 +246,7 @@ func newComponents(o Options) *Upkeep {
 	u.catchUp = &catchUp{sharedState: m, copies: u.copyManager, kick: make(chan struct{}, 1), running: newStepMutex()}
 	u.scrubber = &scrubber{sharedState: m, copies: u.copyManager, compactor: u.compactor, mu: newStepMutex()}
 	defrag := &defragmenter{sharedState: m, copies: u.copyManager, compactor: u.compactor, surveyMu: newStepMutex()}
-	u.collector = &collector{sharedState: m, copies: u.copyManager, successors: successorChecker{copies: u.copyManager}, lag: lagGuard{o: &m.o, deadAt: map[fsapi.SegmentID]uint64{}}, compactor: u.compactor, defrag: defrag, mu: newStepMutex()}
+	u.collector = &collector{sharedState: m, copies: u.copyManager, successors: successorChecker{copies: u.copyManager}, lag: lagGuard{o: &m.o, deadAt: map[fsapi.SegmentID]uint64{}}, compactor: u.compactor, defrag: defrag, mu: newStepMutex(), abandoned: map[fsapi.SegmentID]bool{}}
 	u.points = &pointKeeper{sharedState: m, copies: u.copyManager, stepMu: newStepMutex(), emptied: map[fsapi.DriveID]meta.Seq{}}
 	u.lag.points = u.points
 	u.dueMu, u.sweepMu = newStepMutex(), newStepMutex()

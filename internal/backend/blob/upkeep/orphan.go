@@ -307,7 +307,7 @@ func (s *orphanSweep) dropTombstones(ctx context.Context, ids []fsapi.SegmentID)
 	if s.adoptOnly || len(s.unlisted) > 0 && len(ids) <= maxTombstones {
 		return nil
 	}
-	return s.o.Meta.DeleteSegmentTombstones(ctx, slices.DeleteFunc(ids, func(id fsapi.SegmentID) bool { return s.orphans[id] != nil }))
+	return s.o.Meta.DeleteSegmentTombstones(ctx, slices.DeleteFunc(ids, func(id fsapi.SegmentID) bool { return s.orphans[id] != nil || s.abandoned[id] }))
 }
 
 // trimTombstones applies maxTombstones in a store whose periodic sweep is switched off.

@@ -31,6 +31,7 @@ type orphan struct {
 
 	recorded    bool // it has one now
 	dead        bool // it has a tombstone, or this process has issued its id
+	abandoned   bool // it is dead, but has no tombstone yet
 	inFlight    bool // this process may yet record it
 	quarantined bool
 	quarantine  meta.Quarantine
@@ -64,7 +65,7 @@ func (s *orphanSweep) loadOrphan(ctx context.Context, parts adopt.Parts) (o *orp
 	// The metadata cannot go back under an open store. So an id of this process that has no record has never had one.
 	if issued, own := s.o.Store.IssuedAt(o.id); own {
 		o.inFlight = s.o.Clock.Now().Sub(issued) < orphanDelay
-		o.dead = !o.inFlight
+		o.dead, o.abandoned = !o.inFlight, !o.inFlight
 	}
 	return o, nil
 }
@@ -85,6 +86,9 @@ func (s *orphanSweep) decideOrphans(ctx context.Context) error {
 		o, err := s.loadOrphan(ctx, s.orphans[id])
 		if err != nil {
 			return err
+		}
+		if o.abandoned {
+			s.abandoned[id] = true
 		}
 		if err := s.decideOrphan(ctx, o); err != nil {
 			return err

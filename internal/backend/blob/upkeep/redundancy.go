@@ -144,7 +144,7 @@ func (m *copyManager) checkMovable(s *fsapi.Segment, wake bool) error {
 	return m.rewrites.admit(s)
 }
 
-// Deadlines for new segments, which the orphan sweep could delete if they stayed unrecorded for orphanDelay.
+// Deadlines for new segments, which the orphan sweep gives up if they stay unrecorded for orphanDelay.
 const (
 	copyDeadline   = orphanDelay / 2     // for writing their copies
 	recordDeadline = orphanDelay * 3 / 4 // from creation to commit
