@@ -18,8 +18,8 @@ var ErrDriveLeft = fsapi.Errorf(fsapi.Conflict, "the drive is being emptied or h
 
 type adoptingKey struct{}
 
-// Adopting returns a context in which ChangeSegment and Relocate accept parts on drives that are leaving. It is for
-// recovery, which finds parts and cannot choose their drives.
+// Adopting returns a context in which ChangeSegment and Relocate accept parts on drives that are leaving, and Relocate
+// segments with a tombstone. It is for recovery, which finds parts and cannot choose their drives.
 func Adopting(ctx context.Context) context.Context {
 	return context.WithValue(ctx, adoptingKey{}, true)
 }

@@ -26,7 +26,7 @@ func TestDeleterNeedsProof(t *testing.T) {
 	}
 	revived := func(r *rig) fsapi.Segment {
 		s := dead(r)
-		_, err := r.meta.Relocate(t.Context(), r.vol.ID, []fsapi.Segment{s}, nil)
+		_, err := r.meta.Relocate(meta.Adopting(t.Context()), r.vol.ID, []fsapi.Segment{s}, nil)
 		r.must(err)
 		return s
 	}
