@@ -312,10 +312,16 @@ func (s *orphanSweep) dropTombstones(ctx context.Context, ids []fsapi.SegmentID)
 
 // trimTombstones applies maxTombstones in a store whose periodic sweep is switched off.
 func (gc *collector) trimTombstones(ctx context.Context) error {
+	unlock, err := gc.sweepMu.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	ids, err := gc.o.Meta.SegmentTombstones(ctx)
 	if err != nil {
 		return err
 	}
+	ids = slices.DeleteFunc(ids, func(id fsapi.SegmentID) bool { return gc.abandoned[id] })
 	return gc.o.Meta.DeleteSegmentTombstones(ctx, ids[:max(0, len(ids)-maxTombstones)])
 }
 
