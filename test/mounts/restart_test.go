@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -232,6 +233,35 @@ func TestServerInheritsOpenFile(t *testing.T) {
 	}
 	must(t, f.Close())
 	wantFile(t, f.Name(), "xxx")
+}
+
+// A supervisor that has an unsynced file open can start the server, although the thread that opened the file has ended.
+func TestStartAfterOpeningThreadEnded(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "")
+	var f *os.File
+	for thread := os.Getpid(); thread == os.Getpid(); { // the main thread never ends
+		opened := make(chan error)
+		go func() {
+			runtime.LockOSThread() // and never unlocked, which ends the thread
+			var err error
+			if thread = unix.Gettid(); thread != os.Getpid() {
+				f, err = os.Create(s.mnt + "/file")
+			}
+			opened <- err
+		}()
+		must(t, <-opened)
+		harness.Eventually(t, "the thread has ended", func() error {
+			if _, err := os.Stat(fmt.Sprint("/proc/self/task/", thread)); err == nil && thread != os.Getpid() {
+				return errors.New("it runs")
+			}
+			return nil
+		})
+	}
+	write(t, f, "x")
+	s.restart(syscall.SIGKILL)
+	must(t, f.Close())
+	wantFile(t, f.Name(), "x")
 }
 
 // A program that waits for a lock goes on waiting, and gets it.

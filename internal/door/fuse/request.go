@@ -7,6 +7,8 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -15,6 +17,7 @@ import (
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
 
 	"github.com/strakefs/strake/internal/core/chans"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -201,11 +204,27 @@ func Descends(pid, process uint32) bool {
 	return false
 }
 
-// isForkOf reports whether a thread is a child of another thread's process, and still runs the same program.
-func isForkOf(child, thread uint32) bool {
+// isForkOf reports whether a thread is a child of the process that has opened a file, and has not begun another program.
+// The kernel names only the thread that opened, which may have ended since. Any parent that has the file open counts then.
+func isForkOf(child, opener uint32, dev uint64, ino fsapi.Ino) bool {
 	c, _ := statusOf(child)
-	t, ok := statusOf(thread)
-	return ok && c["PPid"] == t["Tgid"] && c["Name"] == t["Name"]
+	parent := "/proc/" + c["PPid"]
+	names, _ := filepath.Glob(parent + "/task/*/comm") // a child has the name of the thread that made it
+	if !slices.ContainsFunc(names, func(path string) bool {
+		name, err := os.ReadFile(path)
+		return err == nil && strings.TrimSpace(string(name)) == c["Name"]
+	}) {
+		return false
+	}
+	if o, ok := statusOf(opener); ok {
+		return o["Tgid"] == c["PPid"]
+	}
+	files, _ := filepath.Glob(parent + "/fd/*")
+	return slices.ContainsFunc(files, func(path string) bool {
+		var st unix.Statx_t
+		err := unix.Statx(unix.AT_FDCWD, path, unix.AT_STATX_DONT_SYNC, unix.STATX_INO, &st) // it must not ask any mount
+		return err == nil && unix.Mkdev(st.Dev_major, st.Dev_minor) == dev && st.Ino == ino.Serial()
+	})
 }
 
 // procFile returns the content of /proc/PID/NAME, or "" if it cannot be read.

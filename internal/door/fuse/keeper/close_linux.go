@@ -46,7 +46,7 @@ func readCloseTable(state *mountstate.State) *closeTable {
 }
 
 // needsNoOwner reports whether a close has nothing to save or to report.
-func (c *closeTable) needsNoOwner(w *fuseconn.Waiting, isForkOf func(child, thread uint32) bool) bool {
+func (c *closeTable) needsNoOwner(w *fuseconn.Waiting, hooks Hooks) bool {
 	const failing = mountstate.HandleBroken | mountstate.HandleFenced | mountstate.HandleErrorPending
 	h := c.handles[w.Handle]
 	if h == nil {
@@ -54,7 +54,7 @@ func (c *closeTable) needsNoOwner(w *fuseconn.Waiting, isForkOf func(child, thre
 	}
 	traits := h.Traits.Load()
 	isClean := traits&failing == 0 && (traits&mountstate.HandleWrites == 0 || !c.unsynced[h.Ino])
-	return isClean || isForkOf(w.PID, h.Pid) // the parent's close reports an error
+	return isClean || hooks.IsForkOf(w.PID, h.Pid, c.state.Dev, h.Ino) // the parent's close reports an error
 }
 
 // releaseLocks keeps the next owner from reclaiming the locks that end with a close. The kernel sends no other unlock.

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/host"
 	"github.com/strakefs/strake/internal/door/fuse/mountstate"
 	"github.com/strakefs/strake/internal/transport/fuseconn"
@@ -37,8 +38,9 @@ const (
 type Hooks struct {
 	// Dying reports whether a thread has been killed, and ExitsWithFailure whether it has begun an exit with a code other than 0.
 	Dying, ExitsWithFailure func(pid uint32) bool
-	// IsForkOf reports whether a thread is a child of another thread's process, and has not begun another program.
-	IsForkOf func(child, thread uint32) bool
+	// IsForkOf reports whether a thread is a child of the process whose thread opener has opened a file, and has not
+	// begun another program.
+	IsForkOf func(child, opener uint32, dev uint64, ino fsapi.Ino) bool
 	// Abort ends the connection with a device number, whoever has its descriptor.
 	Abort func(dev uint64) error
 }
@@ -197,7 +199,7 @@ func (p *process) answerUrgent() {
 		interrupted := !w.Interrupted.IsZero()
 		givenUp := interrupted && (p.Dying(w.PID) || w.PID == 0 && time.Since(w.Interrupted) >= unseenWait)
 		switch {
-		case w.IsClose() && closes().needsNoOwner(w, p.IsForkOf):
+		case w.IsClose() && closes().needsNoOwner(w, p.Hooks):
 			closes().releaseLocks(w)
 			return 0, true
 		case w.IsClose() && (givenUp || p.Dying(w.PID) || p.ExitsWithFailure(w.PID)):
