@@ -41,6 +41,7 @@ func (s *server) openSessions(ctx context.Context) error {
 	}
 	if s.term != nil {
 		o.ConfirmLeadership, o.ReclaimTimeout, o.Staging = s.term.Engine.BeginRequest, failoverGrace, s.stack.staging
+		o.ConfirmRead = s.term.Engine.BeginRead
 		o.Unreachable = func(node string) bool { return leader.IsUnreachable(s.stack.nodes, node) }
 	}
 	srv, err := session.New(ctx, o)

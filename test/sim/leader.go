@@ -95,7 +95,7 @@ func (c *cluster) open(m *machine, e *raft.Leader) (l *leader, err error) {
 		Volume: func(string) (session.Volume, error) {
 			return session.Volume{ID: vol.ID, Name: volumeName, FS: l.local, Local: l.local}, nil
 		},
-		Records: l.meta, Key: []byte("key"), OnGraceEnd: l.local.EndGrace, ConfirmLeadership: e.BeginRequest, ReclaimTimeout: 2 * session.ReclaimTimeout, Clock: m, Log: log,
+		Records: l.meta, Key: []byte("key"), OnGraceEnd: l.local.EndGrace, ConfirmLeadership: e.BeginRequest, ConfirmRead: e.BeginRead, ReclaimTimeout: 2 * session.ReclaimTimeout, Clock: m, Log: log,
 	}); err != nil {
 		return nil, err
 	}

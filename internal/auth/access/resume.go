@@ -46,6 +46,17 @@ func LastPath(f vfs.File) string {
 	return ""
 }
 
+// PathIn returns the LastPath that a file gets from its creation in dir, or "" if that is unknown or not needed. v may be nil.
+func PathIn(ctx context.Context, v *View, dir fsapi.Ino, name string) string {
+	if v == nil {
+		return ""
+	}
+	if d, path, err := v.beginName(ctx, dir, name); err == nil && d.Confined() {
+		return path
+	}
+	return ""
+}
+
 // Opener opens a file without checking its mode, as local.FS.Reopen does.
 type Opener func(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error)
 

@@ -90,3 +90,42 @@ func (who *Identity) PoliciesFor(f Folder) (names []string) {
 	}
 	return names
 }
+
+// DeniesPartOf reports whether a policy may refuse the user some resources that begin with prefix, and not others. bucket is the
+// bucket policy, or nil. If it returns false, an Allow whose pattern ends in a wildcard holds for all of them alike.
+func (who *Identity) DeniesPartOf(prefix string, bucket *Document) bool {
+	docs := append([]*Document{bucket, who.sessionPolicy}, who.policies...)
+	for _, sh := range who.shares {
+		if docs = append(docs, sh.policy); sh.by != nil && sh.by.DeniesPartOf(prefix, bucket) {
+			return true
+		}
+	}
+	for _, d := range docs {
+		if d == nil {
+			continue
+		}
+		for i := range d.statements {
+			s := &d.statements[i]
+			if !d.appliesTo(s, who) || !s.onObjects() {
+				continue
+			}
+			restricts := !s.allow || s.resources.not
+			if restricts && slices.ContainsFunc(s.resources.list, func(p string) bool { return splits(who, p, arnPrefix+prefix) }) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// splits reports whether a pattern may match some ARNs that begin with prefix, and not others.
+func splits(who *Identity, pattern, prefix string) bool {
+	literal, wild := literalPrefix(who.expandVariables(pattern, &Request{}))
+	switch {
+	case strings.Contains(strings.ReplaceAll(pattern, "${aws:username}", ""), "${"): // it depends on the request
+		return true
+	case wild && strings.HasPrefix(prefix, literal):
+		return strings.IndexAny(pattern, "*?") != len(pattern)-1 || !strings.HasSuffix(pattern, "*")
+	}
+	return strings.HasPrefix(literal, prefix)
+}

@@ -30,6 +30,8 @@ type accountant struct {
 	skipQuotas bool         // see Tx.SkipQuotas
 	exempt     *Inode       // see Tx.SkipQuotasOf
 	overdraft  fsapi.Usage  // see SetOverdraft
+	reserved   Reservations // see SetReservations
+	encroached bool         // see UsesReservation
 	err        error        // first error of accountInode; chargeOwners returns it
 
 	key []byte // scratch
@@ -39,6 +41,7 @@ type accountant struct {
 func (a *accountant) begin(vol fsapi.VolumeID, r kv.Reader, w kv.Tx) {
 	a.vol, a.r, a.w, a.overdraft = vol, r, w, fsapi.Usage{}
 	a.owners, a.skipQuotas, a.exempt, a.err = a.owners[:0], false, nil, nil
+	a.reserved, a.encroached = nil, false
 }
 
 // chargeVolume adds to the volume's usage.
@@ -132,6 +135,7 @@ func (a *accountant) checkLimit(dir fsapi.Ino, kind byte, more, limit int64) err
 		return err
 	}
 	if used+more <= limit {
+		a.noteLeft(dir, kind, limit-used-more)
 		if kind == usageTreeBytes {
 			a.grants.forDir(a.vol, dir).Add(more)
 		}

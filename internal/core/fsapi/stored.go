@@ -67,6 +67,9 @@ const (
 	ChangeContent ChangeKind = 4 // bytes or size of a file
 	ChangeAttr    ChangeKind = 5 // mode, owner, times, extended attributes, policy
 	ChangeUnknown ChangeKind = 6 // changes were missed: anything may have happened; never stored
+	// ChangeLeased says that a mount has taken a directory lease on the inode, and will report its changes late. Caches must
+	// ask for the inode again, which recalls the lease. It is never stored.
+	ChangeLeased ChangeKind = 7
 )
 
 // Change is a notification that a name or an inode has changed.

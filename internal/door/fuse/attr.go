@@ -82,6 +82,7 @@ func cacheable(i fsapi.Ino) bool { return i < fsapi.FirstVirtualIno || i >= fsap
 // fillEntry fills in the reply to a lookup of name in dir. An entry that races with another door's change gets no
 // timeout, so that the kernel does not cache it (K1).
 func (r *raw) fillEntry(out *fuse.EntryOut, a *fsapi.Attr, dir fsapi.Ino, name string) {
+	r.inval.awaitRecall(a)
 	out.NodeId = uint64(a.Ino)
 	fillAttr(&out.Attr, a)
 	r.noteMode(a)
@@ -117,6 +118,7 @@ func (r *raw) contended(i fsapi.Ino) bool {
 
 // fillAttrOut fills in the reply to GETATTR or SETATTR.
 func (r *raw) fillAttrOut(out *fuse.AttrOut, a *fsapi.Attr) {
+	r.inval.awaitRecall(a)
 	fillAttr(&out.Attr, a)
 	r.noteMode(a)
 	if r.o.Shared {

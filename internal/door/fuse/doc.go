@@ -27,6 +27,8 @@
 //   - K5: A lock is granted after every earlier change has been invalidated, and the kernel has the locked
 //     file's size (D18): see size.go. Dirty pages are written back before a write lock is released.
 //   - K6: A process that resumes a mount invalidates what earlier ones have let the kernel cache: see kernelcache.go.
+//   - K7: When another mount leases a directory, only its attributes are invalidated. The kernel needs them before it uses a
+//     name in it. That recalls the lease, and the reply waits briefly until the changed names are invalidated.
 //
 // Virtual inodes (fsapi.FirstVirtualIno) are neither cached nor mapped. The inodes of a snapshot never change,
 // and are cached until the snapshot is deleted.

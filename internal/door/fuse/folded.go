@@ -42,6 +42,11 @@ type foldedNames struct {
 	clock uint64
 }
 
+// lateWatcher is an FS whose Watch reports its own changes of names late, unless it is asked for them.
+type lateWatcher interface {
+	AwaitNames(ctx context.Context, dir fsapi.Ino) error
+}
+
 // foldedDir maps the upper-case form of a directory's names to their spellings. Names that differ only in case
 // are joined with a slash, which no name contains.
 type foldedDir struct {
@@ -143,6 +148,11 @@ func (f *foldedNames) find(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, na
 		return "", err
 	}
 	defer func() { _ = h.Close() }()
+	if late, ok := f.fs.(lateWatcher); ok {
+		if err := late.AwaitNames(ctx, dir); err != nil {
+			return "", err
+		}
+	}
 	for {
 		d, mine := f.dir(dir)
 		if mine {
@@ -316,7 +326,7 @@ func (f *foldedNames) evict(keep fsapi.Ino) {
 // changed is the callback of Watch. It applies the changes of every door, this mount's included.
 func (f *foldedNames) changed(c fsapi.Change) {
 	switch c.Kind {
-	case fsapi.ChangeCreate, fsapi.ChangeRemove, fsapi.ChangeRename, fsapi.ChangeUnknown:
+	case fsapi.ChangeCreate, fsapi.ChangeRemove, fsapi.ChangeRename, fsapi.ChangeLeased, fsapi.ChangeUnknown:
 	default:
 		return
 	}
@@ -327,6 +337,8 @@ func (f *foldedNames) changed(c fsapi.Change) {
 		f.note(c.Dir, nameChange{name: c.Name})
 	case fsapi.ChangeRemove:
 		f.note(c.Dir, nameChange{name: c.Name, gone: true})
+		f.forget(c.Ino)
+	case fsapi.ChangeLeased:
 		f.forget(c.Ino)
 	case fsapi.ChangeRename:
 		if f.mayBeExchange(&c) {

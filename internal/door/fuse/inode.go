@@ -92,6 +92,7 @@ func (r *raw) Statx(cancel <-chan struct{}, in *fuse.StatxIn, out *fuse.StatxOut
 	if err != nil {
 		return r.status("statx", &in.InHeader, err)
 	}
+	r.inval.awaitRecall(&a)
 	fillStatx(&out.Statx, &a)
 	r.noteMode(&a)
 	if cacheable(a.Ino) {

@@ -167,6 +167,9 @@ type invalidator struct {
 	// written holds the files whose cached size may be stale, each with the end offset of the other doors' changes.
 	written map[fsapi.Ino]int64
 	forgot  bool // written is incomplete
+	// leased holds the directories that another mount has leased since the kernel got their attributes (K7).
+	leased    map[fsapi.Ino]bool
+	hasLeased atomic.Bool // leased is not empty
 
 	wake chan struct{} // capacity 1
 	stop chan struct{}
@@ -200,6 +203,13 @@ func (v *invalidator) changed(c fsapi.Change) {
 	if known && !slices.Contains(v.pending.doors, c.Door) {
 		v.pending.doors = append(v.pending.doors, c.Door)
 	}
+	if c.Kind == fsapi.ChangeLeased && c.Type == fsapi.TypeDirectory && known {
+		if v.leased == nil || len(v.leased) >= v.max {
+			v.leased = map[fsapi.Ino]bool{}
+		}
+		v.leased[c.Ino] = true
+		v.hasLeased.Store(true)
+	}
 	switch {
 	case c.Kind != fsapi.ChangeUnknown && v.pending.size() < v.max:
 		v.pending.add(&c)
@@ -222,6 +232,24 @@ func (v *invalidator) changed(c fsapi.Change) {
 	}
 	v.mu.Unlock()
 	v.kick()
+}
+
+// awaitRecall precedes a reply with the attributes of an inode (K7). Each change of a name also invalidates its directory.
+func (v *invalidator) awaitRecall(a *fsapi.Attr) {
+	if a.Type != fsapi.TypeDirectory || !v.hasLeased.Load() {
+		return
+	}
+	v.mu.Lock()
+	leased := v.leased[a.Ino]
+	v.mu.Unlock()
+	if !leased {
+		return
+	}
+	v.awaitInode(a.Ino)
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	delete(v.leased, a.Ino)
+	v.hasLeased.Store(len(v.leased) > 0)
 }
 
 // schedule makes send part of the next batch, so that locks wait for it.

@@ -20,6 +20,9 @@ import (
 //     connection. Notices use that connection too, so the client has then received all earlier ones.
 //   - CacheLeaseDuration is shorter than ReclaimTimeout, so an earlier server's leases expire before a new one makes a change.
 //
+// A lease has two parts, like the capabilities of CephFS. A change of a name in a directory ends only the part that covers its
+// names and times. The permissions stay leased until the directory itself is changed.
+//
 // The exception is a client whose kernel cannot drop a name until the client's own mutation in that directory is
 // answered. That mutation may depend on any other, for example through the recall of a delegation. So the client
 // releases the mutations that wait for it meanwhile. Later ones wait until its kernel has caught up.
@@ -137,14 +140,23 @@ func (i *invalidations) extend(c *invalidation, until time.Time) {
 	}
 }
 
+// leaseScope is how much of an inode a cache lease covers.
+type leaseScope uint8
+
+const (
+	leaseNothing     leaseScope = iota
+	leasePermissions            // the mode, the owner and the extended attributes
+	leaseAll
+)
+
 // cacheLeases are the cache leases of one client.
 type cacheLeases struct {
 	mu       sync.Mutex
-	enabled  bool                   // the client takes leases; guarded by mu
-	expiry   time.Time              // guarded by mu
-	granting int                    // in-flight calls that may grant a lease on any inode; guarded by mu
-	inodes   map[fsapi.Ino]struct{} // guarded by mu
-	revoked  map[fsapi.Ino]struct{} // the inodes before the last overflow; guarded by mu
+	enabled  bool                     // the client takes leases; guarded by mu
+	expiry   time.Time                // guarded by mu
+	granting int                      // in-flight calls that may grant a lease on any inode; guarded by mu
+	inodes   map[fsapi.Ino]leaseScope // guarded by mu
+	revoked  map[fsapi.Ino]leaseScope // the inodes before the last overflow; guarded by mu
 	// namesCached lost their leases by a change of content or attributes. The client's kernel may still cache their
 	// names, so their removal or renaming needs an acknowledgement too. Guarded by mu.
 	namesCached map[fsapi.Ino]struct{}
@@ -160,9 +172,28 @@ func (l *cacheLeases) renew(now time.Time) {
 
 // withLease calls fn and, if wanted, grants the client a cache lease on each inode that fn reports.
 func (s *session) withLease(wanted bool, fn func(grant func(...fsapi.Ino)) error) error {
+	if !wanted {
+		return s.withLeaseOf(leaseNothing, fn)
+	}
+	return s.withLeaseOf(leaseAll, fn)
+}
+
+// scopeOf returns the lease that a call asks for.
+func scopeOf(q *message.Inode) leaseScope {
+	switch {
+	case q.WantLease:
+		return leaseAll
+	case q.WantPermissionLease:
+		return leasePermissions
+	}
+	return leaseNothing
+}
+
+// withLeaseOf is withLease for any scope.
+func (s *session) withLeaseOf(scope leaseScope, fn func(grant func(...fsapi.Ino)) error) error {
 	l := &s.leases
 	l.mu.Lock()
-	leasing := l.enabled && wanted
+	leasing := l.enabled && scope != leaseNothing
 	if leasing {
 		l.granting++
 	}
@@ -178,7 +209,9 @@ func (s *session) withLease(wanted bool, fn func(grant func(...fsapi.Ino)) error
 	l.mu.Lock()
 	l.granting--
 	for _, ino := range inos {
-		l.inodes[ino] = struct{}{}
+		if ino != 0 {
+			l.inodes[ino] = max(l.inodes[ino], scope)
+		}
 	}
 	l.mu.Unlock()
 	if l.revokeIfFull() {
@@ -203,10 +236,16 @@ func (l *cacheLeases) breakLeases(c *fsapi.Change, now time.Time) (until time.Ti
 		breaks = true
 	}
 	for _, ino := range [...]fsapi.Ino{c.Ino, c.Dir, c.FromDir} {
-		_, is := l.inodes[ino]
-		_, was := l.revoked[ino]
-		breaks = breaks || is || was
-		delete(l.inodes, ino)
+		kept := leasePermissions
+		if ino == c.Ino {
+			kept = leaseNothing
+		}
+		if l.inodes[ino] > kept {
+			if l.inodes[ino], breaks = kept, true; kept == leaseNothing {
+				delete(l.inodes, ino)
+			}
+		}
+		breaks = breaks || l.revoked[ino] > kept
 	}
 	return l.expiry, breaks && l.enabled && l.expiry.After(now)
 }
@@ -219,7 +258,7 @@ func (l *cacheLeases) revokeIfFull() bool {
 	if len(l.inodes) < maxLeases || l.revocation != nil && !l.revocation.isDone() {
 		return false
 	}
-	l.revoked, l.inodes = l.inodes, map[fsapi.Ino]struct{}{}
+	l.revoked, l.inodes = l.inodes, map[fsapi.Ino]leaseScope{}
 	return true
 }
 
@@ -235,7 +274,7 @@ func (l *cacheLeases) negotiate(on bool, now time.Time) (millis uint32) {
 	defer l.mu.Unlock()
 	l.enabled, l.expiry = on, now.Add(CacheLeaseDuration+driftMargin)
 	if l.inodes == nil {
-		l.inodes = map[fsapi.Ino]struct{}{}
+		l.inodes = map[fsapi.Ino]leaseScope{}
 	}
 	if !on {
 		return 0

@@ -13,7 +13,7 @@ func TestNameOutlivesLease(t *testing.T) {
 	var l cacheLeases
 	now := time.Now()
 	l.negotiate(true, now)
-	l.inodes[7] = struct{}{}
+	l.inodes[7] = leaseAll
 	write, remove := fsapi.Change{Kind: fsapi.ChangeContent, Ino: 7}, fsapi.Change{Kind: fsapi.ChangeRemove, Ino: 7, Dir: 2}
 	for n, step := range []struct {
 		change fsapi.Change

@@ -22,6 +22,7 @@ var callTable = map[uint16]callSpec{
 	message.OpOpenDir:     atMostOnce(openDir),
 	message.OpGetxattr:    idempotent(getxattr),
 	message.OpSetxattr:    mutation(setxattr),
+	message.OpXattrs:      idempotent(xattrs),
 	message.OpListxattr:   idempotent(listxattr),
 	message.OpRemovexattr: mutation(removexattr),
 	message.OpStatfs:      idempotent(statfs),
@@ -71,6 +72,7 @@ var callTable = map[uint16]callSpec{
 	message.OpAbandon:         idempotent(abandon).inGraceIf(always),
 	message.OpReclaiming:      idempotent(reclaiming),
 
+	message.OpLeaseDir:  {mutates: true, run: idempotent(leaseDir).run},
 	message.OpGrantInos: idempotent(grantInos),
 	message.OpDeferred:  atMostOnce(applyDeferred).inGraceIf(always),
 }

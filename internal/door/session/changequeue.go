@@ -59,7 +59,7 @@ func (q *changeQueue) init(s *session, quiet string) {
 func (q *changeQueue) enqueue(c fsapi.Change) {
 	own := strings.HasPrefix(c.Door, q.s.doorPrefix)
 	quiet := c.Door == q.quietDoor && q.quietDoor != ""
-	if quiet && (c.Dir == 0 || !q.s.leases.isEnabled()) { // a caching client needs its own changes of names
+	if own && c.Kind == fsapi.ChangeLeased || quiet && (c.Dir == 0 || !q.s.leases.isEnabled()) { // a caching client needs its own changes of names
 		return
 	}
 	c.Door = strings.TrimPrefix(c.Door, q.s.doorPrefix)
@@ -197,6 +197,12 @@ func (q *changeQueue) changedDirAttrs() (d dirAttrs) {
 		return nil
 	})
 	return d
+}
+
+func (q *changeQueue) contended(dir fsapi.Ino) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.contendedLocked(dir)
 }
 
 // contendedLocked reports whether another client has lately changed a name in dir. It may miss that. REQUIRES q.mu.

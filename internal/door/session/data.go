@@ -301,16 +301,18 @@ func setLock(ctx context.Context, s *session, req *message.Lock, _ []byte) (mess
 }
 
 func closeHandle(_ context.Context, s *session, req *message.Range, _ []byte) (message.Message, error) {
-	s.mu.Lock()
-	f, d := s.files[req.Handle], s.dirs[req.Handle]
-	delete(s.files, req.Handle)
-	delete(s.dirs, req.Handle)
-	s.mu.Unlock()
-	if f != nil {
-		f.close()
-	}
-	if d.Dir != nil {
-		_ = d.Close()
+	for _, handle := range append(req.AlsoClose, req.Handle) {
+		s.mu.Lock()
+		f, d := s.files[handle], s.dirs[handle]
+		delete(s.files, handle)
+		delete(s.dirs, handle)
+		s.mu.Unlock()
+		if f != nil {
+			f.close()
+		}
+		if d.Dir != nil {
+			_ = d.Close()
+		}
 	}
 	return &message.Empty{}, nil
 }

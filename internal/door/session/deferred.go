@@ -3,6 +3,7 @@ package session
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -32,17 +33,19 @@ type deferredBatch struct {
 	lastStored  uint64                      // number of the last change stored by an earlier server or by createInBulk
 	lastScanned uint64                      // number of the last change that createInBulk has examined
 	bulkFiles   map[fsapi.Ino]*vfs.NewEntry // regular files of the last createInBulk
+	paths       map[fsapi.Ino]string        // of the files that it opens, for a confined session
 	changed     []fsapi.Ino                 // must be durable before the reply
 	dir         fsapi.Ino                   // the last directory that got a name; 0: none
 }
 
-// applyDeferred applies a batch up to the first failure. No other client knows its inodes, so it awaits no invalidations.
+// applyDeferred applies a batch up to the first failure. No other client caches its inodes, so it awaits no invalidations.
 func applyDeferred(ctx context.Context, s *session, q *message.Deferred, _ []byte) (message.Message, error) {
 	l := &s.dirLease
 	l.batches.Add(1)
 	defer l.batches.Add(-1)
 	l.applying.Lock()
 	defer l.applying.Unlock()
+	ctx = vfs.WithRecallMode(ctx, vfs.RecallExempt)
 	r, err := beginDeferred(ctx, s, q)
 	if err != nil {
 		return nil, err
@@ -68,18 +71,24 @@ func applyDeferred(ctx context.Context, s *session, q *message.Deferred, _ []byt
 	}
 	if q.Release {
 		l.end()
-	} else if r.dir != 0 && !s.vol.Local.MayLease(ctx, r.dir) && s.vol.Local.HoldsLease(&l.holder) { // for example, the drives are filling up
+	} else if m.Recall = s.vol.Local.HoldsLease(&l.holder) && !r.mayGoOn(ctx); m.Recall {
 		l.recall()
 	}
 	return &m, nil
 }
 
+// mayGoOn reports whether further changes would succeed. They would not, for example, if the drives or a quota are filling up.
+func (b *deferredBatch) mayGoOn(ctx context.Context) bool {
+	s := b.s
+	return (b.dir == 0 || s.vol.Local.MayLease(ctx, b.dir)) && s.vol.Local.HasReservation(ctx, &s.dirLease.holder)
+}
+
 // beginDeferred checks a batch as a whole.
 func beginDeferred(ctx context.Context, s *session, q *message.Deferred) (r *deferredBatch, err error) {
-	r = &deferredBatch{s: s, ranges: q.Ranges}
+	r = &deferredBatch{s: s, ranges: q.Ranges, paths: map[fsapi.Ino]string{}}
 	switch {
 	case len(q.Changes) == 0:
-	case q.Release || q.Slot != message.DeferredSlot || s.rec.ReadOnly || s.rec.Confined:
+	case q.Release || q.Slot != message.DeferredSlot || s.rec.ReadOnly:
 		err = fsapi.Errorf(fsapi.Invalid, "this client may not defer changes")
 	case !s.hasReclaimed():
 		r.lastStored, err = s.srv.o.Records.LastCall(ctx, s.id, message.DeferredSlot)
@@ -90,10 +99,11 @@ func beginDeferred(ctx context.Context, s *session, q *message.Deferred) (r *def
 }
 
 // createInBulk creates the inodes at the start of list in one transaction, with their final modes and owners, and
-// advances lastStored. It must therefore stop at any other change that needs a transaction.
+// advances lastStored. It must therefore stop at any other change that needs a transaction. It bypasses the session's view,
+// so it is not for rights that depend on paths.
 func (b *deferredBatch) createInBulk(ctx context.Context, list []message.DeferredChange) {
 	s := b.s
-	if g := s.rights.Load().grant; list[0].Kind != message.DeferMake || list[0].Seq <= max(b.lastStored, b.lastScanned) || g != nil && g.Role < access.RoleWrite {
+	if g := s.rights.Load().grant; list[0].Kind != message.DeferMake || list[0].Seq <= max(b.lastStored, b.lastScanned) || s.isConfined() || g != nil && g.Role < access.RoleWrite {
 		return
 	}
 	entries, files, highest := make([]vfs.NewEntry, 0, len(list)), map[fsapi.Ino]*vfs.NewEntry{}, s.dirLease.lastIno
@@ -152,21 +162,53 @@ func (b *deferredBatch) apply(ctx context.Context, c *message.DeferredChange) (t
 		err = b.write(ctx, cred, c)
 	case c.Kind == message.DeferSetattr:
 		err = b.setattr(ctx, cred, c, stored)
-	case stored:
-	case c.Kind == message.DeferUnlink:
-		err = s.fs().Unlink(ctx, cred, c.Dir, c.Name)
-	case c.Kind == message.DeferRmdir:
-		b.dir = c.Dir // the previous one may be the removed directory
-		err = s.fs().Rmdir(ctx, cred, c.Dir, c.Name)
-	case c.Kind == message.DeferRename:
-		err = s.fs().Rename(ctx, cred, c.Dir, c.Name, c.ToDir, c.To, vfs.RenameNoReplace)
-	default:
-		err = fsapi.Errorf(fsapi.NotSupported, "the server does not know deferred change %d: it may be older than the client", c.Kind)
+	case !stored:
+		err = b.changeName(ctx, cred, c)
 	}
-	if kind := fsapi.KindOf(err); stored && b.bulkFiles == nil && err != nil && (kind == fsapi.Stale || kind == fsapi.ReadOnly) {
-		return token, nil // a later change has removed the file, or put it into the trash
+	if stored && b.bulkFiles == nil && err != nil && b.wasRemoved(ctx, c.Ino, err) {
+		return token, nil
 	}
 	return token, err
+}
+
+// wasRemoved reports whether the repetition of a change has failed because a later one has removed the file, or put it into the trash.
+func (b *deferredBatch) wasRemoved(ctx context.Context, ino fsapi.Ino, err error) bool {
+	kind := fsapi.KindOf(err)
+	if kind == fsapi.Access { // no right covers a file without a path
+		_, _, err := b.s.vol.FS.Parent(ctx, ino)
+		return errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.Stale)
+	}
+	return kind == fsapi.Stale || kind == fsapi.ReadOnly
+}
+
+// changeName removes or moves a name, if it belongs to the inode that the client has seen.
+func (b *deferredBatch) changeName(ctx context.Context, cred *fsapi.Cred, c *message.DeferredChange) error {
+	fs := b.s.fs()
+	expect := func(dir fsapi.Ino, name string, ino fsapi.Ino) error {
+		a, err := fs.Lookup(ctx, cred, dir, name)
+		if err == nil && a.Ino != ino {
+			return fsapi.Errorf(fsapi.Conflict, "%q in directory %d is not the file that the client has changed", name, dir)
+		}
+		return err
+	}
+	if err := expect(c.Dir, c.Name, c.Ino); err != nil {
+		return err
+	}
+	switch c.Kind {
+	case message.DeferUnlink:
+		return fs.Unlink(ctx, cred, c.Dir, c.Name)
+	case message.DeferRmdir:
+		b.dir = c.Dir // the previous one may be the removed directory
+		return fs.Rmdir(ctx, cred, c.Dir, c.Name)
+	case message.DeferRename:
+		return fs.Rename(ctx, cred, c.Dir, c.Name, c.ToDir, c.To, vfs.RenameNoReplace)
+	case message.DeferReplace:
+		if err := expect(c.ToDir, c.To, c.Replaced); err != nil {
+			return err
+		}
+		return fs.Rename(ctx, cred, c.Dir, c.Name, c.ToDir, c.To, 0)
+	}
+	return fsapi.Errorf(fsapi.NotSupported, "the server does not know deferred change %d: it may be older than the client", c.Kind)
 }
 
 func (b *deferredBatch) createInode(ctx context.Context, cred *fsapi.Cred, c *message.DeferredChange, stored bool) (token []byte, err error) {
@@ -181,13 +223,15 @@ func (b *deferredBatch) createInode(ctx context.Context, cred *fsapi.Cred, c *me
 		}
 		return nil, err
 	}
-	token = s.tokens.sign(&message.ReopenToken{Ino: c.Ino, Flags: c.Flags, Cred: c.Cred})
+	path := access.PathIn(ctx, s.rights.Load().view, c.Dir, c.Name) // its rights hold if the file is deleted while open
+	token = s.tokens.sign(&message.ReopenToken{Ino: c.Ino, Flags: c.Flags, Cred: c.Cred, Path: path})
+	b.paths[c.Ino] = path
 	var f vfs.File
 	switch {
 	case stored && c.Handle == 0:
 		return token, nil
 	case stored:
-		f, err = s.reopen(ctx, cred, c.Ino, c.Flags, "")
+		f, err = s.reopen(ctx, cred, c.Ino, c.Flags, path)
 	default:
 		_, f, err = s.fs().Create(ctx, cred, c.Dir, c.Name, c.Node, c.Flags|vfs.OpenExcl)
 	}
@@ -203,17 +247,30 @@ func (b *deferredBatch) createInode(ctx context.Context, cred *fsapi.Cred, c *me
 
 // write needs no handle: the client may have closed the file since, and the next server would not have it.
 func (b *deferredBatch) write(ctx context.Context, cred *fsapi.Cred, c *message.DeferredChange) error {
-	if !cred.KernelChecked {
-		if err := b.s.fs().Access(ctx, cred, c.Ino, 2); err != nil {
-			return err
-		}
+	if err := b.mayWrite(ctx, cred, c.Ino); err != nil {
+		return err
 	}
-	f, err := b.s.reopen(ctx, cred, c.Ino, vfs.OpenWrite, "")
+	f, err := b.s.reopen(ctx, cred, c.Ino, vfs.OpenWrite, b.paths[c.Ino])
 	if err != nil {
 		return err
 	}
 	_, _, err = vfs.Mutate(ctx, f, &vfs.Mutation{Kind: vfs.MutateWrite, Call: cred.Call, Data: c.Bytes, Off: c.Off})
 	return cmp.Or(err, f.Close())
+}
+
+// mayWrite checks a deferred write. A user's own word does not count, but the mode of a file that they own does not either: the
+// handle that created it may write, as git does with its read-only objects.
+func (b *deferredBatch) mayWrite(ctx context.Context, cred *fsapi.Cred, ino fsapi.Ino) error {
+	const writeAccess = 2 // W_OK
+	fs := b.s.fs()
+	if g := b.s.rights.Load().grant; g != nil && g.User != nil {
+		if a, err := fs.Getattr(ctx, ino); err != nil || a.Uid == g.User.Cred.Uid {
+			return err
+		}
+	} else if cred.KernelChecked {
+		return nil
+	}
+	return fs.Access(ctx, cred, ino, writeAccess)
 }
 
 // setattr changes attributes. Of a stored change it repeats only a regular file's times, which are buffered with its data.

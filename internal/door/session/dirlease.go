@@ -15,8 +15,8 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// A directory lease gives a client exclusive use of the directories that it creates, and of everything it creates in
-// them. The client acknowledges changes there locally, and sends them in batches (deferred.go). The volume recalls the
+// A directory lease gives a client exclusive use of the directories that it creates or asks for, and of the files
+// in them. The client acknowledges changes there locally, and sends them in batches (deferred.go). The volume recalls the
 // lease before any other access.
 //
 // A lease ends when the client releases it after its last batch, or with the session. It never just expires: only the
@@ -40,6 +40,8 @@ type dirLease struct {
 	holder   vfs.LeaseHolder
 	released chan struct{} // capacity 1; signalled when the lease ends
 	batches  atomic.Int32  // in flight
+	// knowsTerms is message.FeatureLeaseTerms. A client without it gets no lease under a quota, or if it is confined.
+	knowsTerms atomic.Bool
 
 	applying sync.Mutex // held while a batch is applied
 	lastIno  fsapi.Ino  // highest inode that a batch has created; guarded by applying
@@ -56,19 +58,78 @@ func (l *dirLease) init(s *session) {
 	l.released = make(chan struct{}, 1)
 }
 
-// grant adds n inode numbers to the lease and returns the first, or 0 if the session may not have a lease.
-func (l *dirLease) grant(ctx context.Context, dir fsapi.Ino, n int) fsapi.Ino {
-	s, o := l.s, &l.s.srv.o
-	if s.rec.ReadOnly || s.rec.Confined || s.rights.Load().confined {
-		return 0
+// mayGrow reports whether the session may add to its lease now.
+func (l *dirLease) mayGrow() bool {
+	s := l.s
+	if s.rec.ReadOnly || s.isConfined() && !l.knowsTerms.Load() {
+		return false
 	}
 	l.mu.Lock()
-	paused := l.recalling || o.Clock.Now().Before(l.pausedUntil)
-	l.mu.Unlock()
-	if paused {
+	defer l.mu.Unlock()
+	return !l.recalling && !s.srv.o.Clock.Now().Before(l.pausedUntil)
+}
+
+func (s *session) isConfined() bool { return s.rec.Confined || s.rights.Load().confined }
+
+// hasRightsBelow reports whether the session's rights refuse no change of a name in a directory.
+func (l *dirLease) hasRightsBelow(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino) bool {
+	v := l.s.rights.Load().view
+	return v == nil || v.MayChangeAllBelow(ctx, c, dir)
+}
+
+// reserve reserves space for the changes of c below a leased directory.
+func (l *dirLease) reserve(ctx context.Context, c *fsapi.Cred, dir *fsapi.Attr) (vfs.LeaseTerms, bool) {
+	if g := l.s.rights.Load().grant; g != nil && g.User != nil {
+		c = g.User.Cred
+	}
+	terms, ok := l.s.vol.Local.ReserveForLease(ctx, &l.holder, c, dir)
+	return terms, ok && (terms == vfs.LeaseTerms{} || l.knowsTerms.Load())
+}
+
+// grant adds n inode numbers to the lease and returns the first, or 0 if the session may not have a lease.
+func (l *dirLease) grant(ctx context.Context, dir fsapi.Ino, n int) fsapi.Ino {
+	if !l.mayGrow() {
 		return 0
 	}
-	return s.vol.Local.GrantLease(ctx, &l.holder, dir, n)
+	return l.s.vol.Local.GrantLease(ctx, &l.holder, dir, n)
+}
+
+// maxLeasedAttrs is how many entries of a leased directory come with their attributes.
+const maxLeasedAttrs = 4096
+
+// leaseDir adds an existing directory to the session's lease. As a mutation, it is answered after the other clients have
+// dropped it from their caches.
+func leaseDir(ctx context.Context, s *session, q *message.LeaseDir) (message.Message, error) {
+	l, c, m := &s.dirLease, s.localCred(q.Cred, fsapi.Call{}), &message.LeasedDir{}
+	ctx = vfs.WithRecallMode(ctx, vfs.RecallNothing)
+	if !l.mayGrow() || s.changes.contended(q.Dir) || !l.hasRightsBelow(ctx, c, q.Dir) {
+		return m, nil
+	}
+	_ = s.withLease(true, func(grant func(...fsapi.Ino)) error {
+		dir, ok := s.vol.Local.LeaseDir(ctx, &l.holder, c, q.Dir)
+		if !ok || !l.hasRightsBelow(ctx, c, q.Dir) { // again, now that its mode cannot change
+			return nil
+		}
+		terms, ok := l.reserve(ctx, c, &dir.Attr)
+		x, err := readXattrs(ctx, s, q.Dir)
+		if !ok || err != nil {
+			return nil
+		}
+		*m = message.LeasedDir{Attr: dir.Attr, Xattrs: x, Entry: message.DirName(dir.Entry), Terms: terms, Now: s.srv.o.Clock.Now(), Leased: dir.Leased}
+		m.Entries.List, m.Entries.End = dir.Entries, true
+		inos := []fsapi.Ino{q.Dir}
+		for i := range dir.Entries {
+			if e := &dir.Entries[i]; dir.Leased[i] && i < maxLeasedAttrs {
+				inos = append(inos, e.Ino)
+			} else {
+				e.Attr = fsapi.Attr{} // another mount's lease may be hiding a change
+			}
+		}
+		m.Entries.Xattrs = xattrsOfEntries(ctx, s, dir.Entries)
+		grant(inos...)
+		return nil
+	})
+	return m, s.awaitDurable(ctx, message.Inos(m)...)
 }
 
 // mknod is vfs.FS.Mknod that puts a new directory under the session's lease, if the client asks for that and may have it.
@@ -86,7 +147,10 @@ func (l *dirLease) mknod(ctx context.Context, q *message.Make) (m message.MknodR
 		m.Attr, err = s.fs().Mknod(ctx, cred, q.Dir, q.Name, q.Node)
 	}
 	if ino != 0 {
-		if m.Leased = err == nil && m.Attr.Ino == ino && s.vol.Local.MayLease(ctx, ino); !m.Leased {
+		if err == nil && m.Attr.Ino == ino && s.vol.Local.MayLease(ctx, ino) && l.hasRightsBelow(ctx, cred, ino) {
+			m.Terms, m.Leased = l.reserve(ctx, cred, &m.Attr)
+		}
+		if !m.Leased {
 			s.vol.Local.EndLease(&l.holder, ino, ino+1)
 		}
 	}

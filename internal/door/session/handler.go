@@ -167,17 +167,16 @@ func (h *handler) tryCall(ctx context.Context, c *rpc.Call) (a rpc.Reply, err er
 	}
 	ctx = vfs.WithCaller(ctx, vfs.Caller{Door: "remote", Address: s.address(), Retries: message.DecodeRetries(ctx), Relayed: strings.HasPrefix(s.rec.Host, RelayHostPrefix)})
 	ctx = vfs.WithLeaseHolder(ctx, &s.dirLease.holder)
-	confirm := func(context.Context) error { return nil }
-	if s.srv.o.ConfirmLeadership != nil {
-		confirm = s.srv.o.ConfirmLeadership()
-	}
+	confirm, confirmRead := s.beginConfirmation(c)
 	if spec.mutates && !h.bulk {
 		s.changes.replies.Add(1)
 		defer s.changes.replies.Add(-1)
 	}
 	s.subscriber.runCall(revealsInodes(c.Op, &spec), func() { a, err = spec.run(ctx, s, c) })
 	var changed dirAttrs
-	if c.Op != message.OpBatch && c.Op != message.OpBatches { // their client drops its cache, and other writers would wait for the leases
+	if confirmRead != nil && (err == nil || c.Op == message.OpLookup && errors.Is(err, fsapi.NotExist)) {
+		confirm = confirmRead
+	} else if c.Op != message.OpBatch && c.Op != message.OpBatches && c.Op != message.OpDeferred { // their client has no use for the leases, for which other writers would wait
 		changed = s.changes.changedDirAttrs()
 	}
 	// A successful write reveals no state, and the client can replay it until it is durable. Nor does a close, after
@@ -198,6 +197,32 @@ func (h *handler) tryCall(ctx context.Context, c *rpc.Call) (a rpc.Reply, err er
 	}
 	s.changes.flush(!h.bulk, changed) // notices precede the reply
 	return a, err
+}
+
+// beginConfirmation returns the wait for all state that a call may see (D9). Some calls wait only for the inodes that they have
+// read, so that other clients' changes do not delay them. For those, confirmRead is enough after an ordinary result.
+func (s *session) beginConfirmation(c *rpc.Call) (confirm, confirmRead func(context.Context) error) {
+	o := &s.srv.o
+	if o.ConfirmLeadership == nil {
+		return func(context.Context) error { return nil }, nil
+	}
+	if o.ConfirmRead != nil && !s.isConfined() && awaitsOwnInodes(c) { // a view reads further inodes
+		confirmRead = o.ConfirmRead()
+	}
+	return o.ConfirmLeadership(), confirmRead
+}
+
+func awaitsOwnInodes(c *rpc.Call) bool {
+	switch c.Op {
+	case message.OpGetattr:
+		var q message.Inode
+		return message.Unmarshal(c.Head, &q) == nil && q.Ino < fsapi.FirstVirtualIno
+	case message.OpLookup:
+		var q message.Named
+		plain := message.Unmarshal(c.Head, &q) == nil && q.Cred.KernelChecked && q.Ahead == nil && len(q.Xattrs) == 0
+		return plain && q.Dir < fsapi.FirstVirtualIno && q.Name != "." && q.Name != ".."
+	}
+	return false
 }
 
 // RelayHostPrefix begins the host names of sessions whose calls have vfs.Caller.Relayed.

@@ -56,6 +56,8 @@ func (srv *Server) Serve(conn net.Conn, client Client) error {
 		if welcome.Losses, h.ackedLoss, err = s.locks.exchangeLosses(&hello); err != nil {
 			return nil, nil, err
 		}
+		welcome.Features = hello.Features & message.AllFeatures
+		s.dirLease.knowsTerms.Store(welcome.Features&message.FeatureLeaseTerms != 0)
 		welcome.LeaseMillis = s.leases.negotiate(hello.WantsCacheLeases, srv.o.Clock.Now())
 		return &h, message.Marshal(&welcome), nil
 	})

@@ -10,7 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// This file has the handlers for vfs.FS and vfs.Dir. Each waits until the state that its reply depends on is durable
+// This file has the handlers for vfs.FS. Each waits until the state that its reply depends on is durable
 // (D9). A mutation that an earlier server executed is not executed again.
 
 func (s *session) awaitDurable(ctx context.Context, inos ...fsapi.Ino) error {
@@ -53,20 +53,23 @@ func lookup(ctx context.Context, s *session, req *message.Named) (message.Messag
 	if err == nil && req.Ahead != nil {
 		found.Prefetched = resolveAhead(ctx, s, a, req.Ahead)
 	}
-	if cerr := s.awaitDurable(ctx, req.Dir, a.Ino); cerr != nil {
+	if cerr := s.vol.Local.AwaitLookup(ctx, req.Dir, a.Ino); cerr != nil {
 		return nil, cerr
 	}
 	return found, err
 }
 
 func getattr(ctx context.Context, s *session, req *message.Inode) (message.Message, error) {
-	var a message.Message
-	err := s.withLease(req.WantLease, func(grant func(...fsapi.Ino)) (err error) {
+	var a message.Attr
+	err := s.withLeaseOf(scopeOf(req), func(grant func(...fsapi.Ino)) (err error) {
 		grant(req.Ino)
-		a, err = s.attrReply(ctx, req.Ino)
+		a.Attr, err = s.fs().Getattr(ctx, req.Ino)
 		return err
 	})
-	return a, err
+	if err == nil {
+		err = s.vol.Local.AwaitDurable(ctx, req.Ino)
+	}
+	return &a, err
 }
 
 // readSmallFile returns a file's attributes and, if it is small, its content, under a cache lease and without leaving
@@ -78,6 +81,9 @@ func readSmallFile(ctx context.Context, s *session, c *rpc.Call) (rpc.Reply, err
 	}
 	if req.Flags&(vfs.OpenWrite|vfs.OpenTrunc) != 0 || req.MaxSize > rpc.MaxData {
 		return rpc.Reply{}, fsapi.Errorf(fsapi.Invalid, "a read without open must be read-only and at most %d bytes", rpc.MaxData)
+	}
+	if req.Prefetch {
+		ctx = vfs.WithRecallMode(ctx, vfs.RecallNothing)
 	}
 	var m message.SmallFile
 	var p []byte
@@ -362,85 +368,4 @@ func parent(ctx context.Context, s *session, req *message.Inode) (message.Messag
 		err = s.awaitDurable(ctx, req.Ino)
 	}
 	return &message.DirName{Dir: dir, Name: name}, err
-}
-
-func openDir(ctx context.Context, s *session, req *message.Open, _ []byte) (message.Message, error) {
-	d, err := s.fs().OpenDir(ctx, s.localCred(req.Cred, fsapi.Call{}), req.Ino)
-	if err != nil {
-		return nil, err
-	}
-	s.addDir(req.Handle, d, req.Ino)
-	return &message.Opened{Token: s.tokens.sign(&message.ReopenToken{Ino: req.Ino, IsDir: true, Cred: req.Cred})}, nil
-}
-
-// Limits of one page of a directory listing.
-const (
-	pageEntries = 4096
-	pageBytes   = 512 << 10
-	entryBytes  = 96 // of an entry besides its name
-)
-
-func readDir(ctx context.Context, s *session, req *message.ReadDir) (message.Message, error) {
-	d, err := s.dir(req.Handle)
-	if err != nil {
-		return nil, err
-	}
-	out, size, inos := &message.Entries{End: true}, 0, []fsapi.Ino{}
-	err = s.withLease(req.WantLease, func(grant func(...fsapi.Ino)) error {
-		err := d.Read(ctx, req.Cookie, req.Attrs, func(e fsapi.Dirent) bool {
-			if len(out.List) >= min(int(req.Limit), pageEntries) || size >= pageBytes {
-				out.End = false
-				return false
-			}
-			if !req.Attrs { // they may be stale, and the client would cache them
-				e.Attr = fsapi.Attr{}
-			}
-			size += len(e.Name) + entryBytes
-			out.List = append(out.List, e)
-			inos = append(inos, e.Ino)
-			return true
-		})
-		grant(inos...) // "." is the directory
-		return err
-	})
-	if err == nil {
-		err = s.awaitDurable(ctx, inos...)
-	}
-	return out, err
-}
-
-func readNames(ctx context.Context, s *session, req *message.ReadDir) (message.Message, error) {
-	d, err := s.dir(req.Handle)
-	if err != nil {
-		return nil, err
-	}
-	out, size, inos := &message.Entries{End: true}, 0, []fsapi.Ino{}
-	limit := min(int(req.Limit), pageEntries)
-	err = d.ReadNames(vfs.WithNamesWanted(ctx, limit+1), req.After, req.Xattr, func(e fsapi.Dirent, value []byte) bool {
-		if len(out.List) >= limit || size >= pageBytes {
-			out.End = false
-			return false
-		}
-		size += len(e.Name) + len(value) + entryBytes
-		out.List = append(out.List, e)
-		inos = append(inos, e.Ino)
-		var v *[]byte
-		if value != nil {
-			v = &value
-		}
-		out.Values = append(out.Values, v)
-		return true
-	})
-	if err == nil {
-		err = s.awaitDurable(ctx, inos...)
-	}
-	return out, err
-}
-
-func syncDir(ctx context.Context, s *session, req *message.Sync, _ []byte) (message.Message, error) {
-	d, err := s.dir(req.Handle)
-	if err == nil {
-		err = d.Sync(ctx)
-	}
-	return &message.Empty{}, err
 }

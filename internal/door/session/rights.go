@@ -251,18 +251,19 @@ func (s *session) redactChanges(r *rights, m *message.Changes) {
 // redactChange returns the notices that a confined client gets for another client's change.
 func (s *session) redactChange(r *rights, c fsapi.Change) (visible []fsapi.Change) {
 	everything := []fsapi.Change{{Kind: fsapi.ChangeUnknown, Volume: c.Volume}}
+	ctx := vfs.WithRecallMode(s.ctx, vfs.RecallExempt) // the reply to a batch waits for this
 	if c.Dir == 0 {
-		if c.Type == fsapi.TypeDirectory && r.grant.User != nil && s.nearRoot(c.Ino) { // perhaps a bucket's policy
+		if c.Kind != fsapi.ChangeLeased && c.Type == fsapi.TypeDirectory && r.grant.User != nil && s.nearRoot(c.Ino) { // perhaps a bucket's policy
 			return everything
 		}
 		return []fsapi.Change{c}
 	}
-	to := r.view.Sees(s.ctx, c.Dir, c.Name, c.Type)
-	from := c.Kind == fsapi.ChangeRename && r.view.Sees(s.ctx, c.FromDir, c.From, c.Type)
+	to := r.view.Sees(ctx, c.Dir, c.Name, c.Type)
+	from := c.Kind == fsapi.ChangeRename && r.view.Sees(ctx, c.FromDir, c.From, c.Type)
 	switch {
 	case to && (from || c.Kind != fsapi.ChangeRename):
 		return []fsapi.Change{c}
-	case c.Type == fsapi.TypeDirectory && (from || c.Kind == fsapi.ChangeRename && r.view.MovesShare(s.ctx, c.Ino)): // with all that the client knows below it
+	case c.Type == fsapi.TypeDirectory && (from || c.Kind == fsapi.ChangeRename && r.view.MovesShare(ctx, c.Ino)): // with all that the client knows below it
 		return everything
 	case from:
 		visible = append(visible, fsapi.Change{Kind: fsapi.ChangeRemove, Volume: c.Volume, Ino: c.Ino, Dir: c.FromDir, Name: c.From, Type: c.Type, Door: c.Door})

@@ -59,6 +59,7 @@ type Backend interface {
 	NeedsReplay(ctx context.Context, ino fsapi.Ino) bool
 	Commit(ctx context.Context, ino fsapi.Ino) error
 	AwaitDurable(ctx context.Context, inos ...fsapi.Ino) error
+	AwaitLookup(ctx context.Context, dir, found fsapi.Ino) error
 	IsDurable(ino fsapi.Ino) bool
 	Reopen(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (vfs.File, error)
 	RevokeLocks(ino fsapi.Ino, doors string)
@@ -75,6 +76,9 @@ type Backend interface {
 	EndLease(h *vfs.LeaseHolder, from, to fsapi.Ino)
 	MakeAll(ctx context.Context, call fsapi.Call, list []vfs.NewEntry) bool
 	HoldsLease(h *vfs.LeaseHolder) bool
+	LeaseDir(ctx context.Context, h *vfs.LeaseHolder, c *fsapi.Cred, dir fsapi.Ino) (vfs.LeasedDir, bool)
+	ReserveForLease(ctx context.Context, h *vfs.LeaseHolder, c *fsapi.Cred, dir *fsapi.Attr) (vfs.LeaseTerms, bool)
+	HasReservation(ctx context.Context, h *vfs.LeaseHolder) bool
 	MayLease(ctx context.Context, dir fsapi.Ino) bool
 	SuspendLeases(ctx context.Context) (resume func(), err error)
 }
@@ -107,6 +111,9 @@ type Options struct {
 	// and blocks until this server is known to still lead and all state that the call saw is committed (D9). nil: the
 	// Backend is asked per inode.
 	ConfirmLeadership func() func(ctx context.Context) error
+	// ConfirmRead, if set, takes the place of ConfirmLeadership for the calls that ask the Backend per inode. Its function
+	// blocks only until this server is known to still lead.
+	ConfirmRead func() func(ctx context.Context) error
 	// Unreachable reports whether a node is unreachable; nil: none is known to be. It must not block.
 	Unreachable func(node string) bool
 	// Staging reaches the nodes' staging buffers; nil: clients send all data.

@@ -81,6 +81,9 @@ func (h *dirHandle) Read(ctx context.Context, cookie uint64, attrs bool, fn func
 	if h.closed.Load() {
 		return fsapi.Errorf(fsapi.BadHandle, "the handle of directory %d is closed", h.n.ino)
 	}
+	if err := h.fs.leases.recall(ctx, h.n.ino); err != nil {
+		return err
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if !h.noAtime {
@@ -126,6 +129,9 @@ func (h *dirHandle) Read(ctx context.Context, cookie uint64, attrs bool, fn func
 func (h *dirHandle) ReadNames(ctx context.Context, after, xattr string, fn func(fsapi.Dirent, []byte) bool) error {
 	if h.closed.Load() {
 		return fsapi.Errorf(fsapi.BadHandle, "the handle of directory %d is closed", h.n.ino)
+	}
+	if err := h.fs.leases.recall(ctx, h.n.ino); err != nil {
+		return err
 	}
 	if !h.noAtime {
 		h.fs.writeback.touchAtime(h.n)
@@ -217,7 +223,9 @@ func (h *dirHandle) emitDots(ctx context.Context, cookie uint64, attrs bool, fn 
 	up := fsapi.Dirent{Name: "..", Ino: h.n.parent(), Type: fsapi.TypeDirectory, Cookie: cookieDotDot}
 	if attrs {
 		var err error
-		if up.Attr, err = h.fs.Getattr(ctx, up.Ino); err != nil {
+		if up.Attr, err = h.fs.Getattr(ctx, up.Ino); fsapi.KindOf(err) == fsapi.Busy { // see vfs.RecallNothing
+			up.Attr = fsapi.Attr{}
+		} else if err != nil {
 			up.Attr = self // the directory, or the one above, was removed
 		}
 	}
@@ -384,6 +392,9 @@ func (c *cookieCache) lookupName(dir fsapi.Ino, cookie uint64) (string, bool) {
 func (h *dirHandle) Sync(ctx context.Context) error {
 	if h.closed.Load() {
 		return fsapi.Errorf(fsapi.BadHandle, "the handle of directory %d is closed", h.n.ino)
+	}
+	if err := h.fs.leases.recall(ctx, h.n.ino); err != nil {
+		return err
 	}
 	return h.fs.writeback.syncNode(ctx, h.n)
 }

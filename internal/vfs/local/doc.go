@@ -31,7 +31,7 @@
 //
 // # Directory leases
 //
-// A remote mount may acknowledge changes to the inodes that it has created, and send them later. Any other caller
+// A remote mount may acknowledge changes to the directories that it has to itself, and send them later. Any other caller
 // recalls the lease before it uses such an inode: see lease.go.
 //
 // # Share reservations and delegations

@@ -15,14 +15,15 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// A directory lease reserves a set of new inode numbers for one session. Its client creates and changes these inodes
+// A directory lease reserves a set of inode numbers for one session. Its client creates and changes these inodes
 // locally, and sends the changes later. No other client can observe the delay:
 //
-//   - L1: a number is leased before its inode exists, and never again once the lease has ended. So no other cache holds
-//     a leased inode, and an inode that is not leased stays so.
+//   - L1: no other cache or handle has a leased inode. Either its number was leased before it existed, or LeaseDir has
+//     made sure of that (leasedir.go).
 //   - L2: any other caller recalls the lease before it uses a leased inode or returns its attributes.
-//   - L3: a lease is granted only where no quota or policy can refuse a change that permissions allow (MayLease).
-//     Operations that may change this, or must see the whole volume, recall all leases first (SuspendLeases).
+//   - L3: a lease is granted only where no policy can refuse a change that permissions allow (MayLease), and with space
+//     reserved under each quota (leasequota.go). Operations that may change this, or must see the whole volume, recall
+//     all leases first (SuspendLeases).
 //
 // The changes arrive as ordinary calls, with the ordinary checks. A recall waits for them, so it must hold no lock that
 // they take.
@@ -37,6 +38,9 @@ type dirLeases struct {
 	recentlyEnded [16]leasedRange // ring of removed ranges, indexed by endSeq; guarded by mu
 	suspended     int             // active calls of suspend; guarded by mu
 	ended         chans.Broadcast // notified when a range is removed
+
+	shared   sharedInodes
+	reserved leaseReservations
 }
 
 // leasedRange covers the inode numbers [first, end).
@@ -96,6 +100,11 @@ func (l *dirLeases) leasedToOther(ctx context.Context, ino fsapi.Ino) bool {
 	return h != nil && h != vfs.LeaseHolderOf(ctx)
 }
 
+// mustRecall is leasedToOther, unless the caller is exempt.
+func (l *dirLeases) mustRecall(ctx context.Context, ino fsapi.Ino) bool {
+	return l.leasedToOther(ctx, ino) && vfs.RecallModeOf(ctx) != vfs.RecallExempt
+}
+
 // endedSince reports whether a lease on ino may have ended since l.endSeq was read. If so, what the caller has read
 // since then may be stale. Call leasedToOther first.
 func (l *dirLeases) endedSince(endSeq uint64, ino fsapi.Ino) bool {
@@ -114,9 +123,13 @@ func (l *dirLeases) endedSince(endSeq uint64, ino fsapi.Ino) bool {
 
 // recall blocks until no other session has a lease on ino (L2).
 func (l *dirLeases) recall(ctx context.Context, ino fsapi.Ino) error {
-	if !l.leasedToOther(ctx, ino) {
+	if !l.mustRecall(ctx, ino) {
 		return nil
 	}
+	if vfs.RecallModeOf(ctx) == vfs.RecallNothing {
+		return fsapi.Errorf(fsapi.Busy, "another mount has a lease on inode %d", ino)
+	}
+	l.shared.add(ino)
 	return l.recallAndWait(ctx, func() []*vfs.LeaseHolder {
 		if h := l.holderLocked(ino); h != nil {
 			return []*vfs.LeaseHolder{h}
@@ -202,7 +215,7 @@ func (l *dirLeases) retryAfterRecall(ctx context.Context, try func() error) erro
 	if fsapi.Ino(leased) == anyIno {
 		resume, err = l.suspend(ctx)
 	} else {
-		err = l.recall(ctx, fsapi.Ino(leased))
+		err = l.recall(vfs.WithRecallMode(ctx, vfs.RecallAsNeeded), fsapi.Ino(leased)) // no change is exempt
 	}
 	if err != nil {
 		return err
@@ -212,12 +225,18 @@ func (l *dirLeases) retryAfterRecall(ctx context.Context, try func() error) erro
 }
 
 // recallLeaseAndPin returns the pinned node of a client-supplied inode number, after recalling any lease on it. The caller
-// holds no lock.
+// holds no lock. A later lease finds the pin (isIdle).
 func (ns *namespace) recallLeaseAndPin(ctx context.Context, ino fsapi.Ino) (*node, error) {
-	if err := ns.leases.recall(ctx, ino); err != nil {
-		return nil, err
+	for {
+		if err := ns.leases.recall(ctx, ino); err != nil {
+			return nil, err
+		}
+		n, err := ns.pinNode(ctx, ino)
+		if err != nil || !ns.leases.mustRecall(ctx, ino) {
+			return n, err
+		}
+		n.unpin()
 	}
-	return ns.pinNode(ctx, ino)
 }
 
 // SuspendLeases recalls all directory leases, and grants none until resume is called, once. It waits at most until an
@@ -227,6 +246,7 @@ func (fs *FS) SuspendLeases(ctx context.Context) (resume func(), err error) {
 }
 
 // GrantLease adds n new inode numbers to the lease of h, for inodes below a directory. first is 0 if it grants none.
+// ReserveForLease must follow before the client may use a new directory.
 func (fs *FS) GrantLease(ctx context.Context, h *vfs.LeaseHolder, dir fsapi.Ino, n int) (first fsapi.Ino) {
 	if !fs.MayLease(ctx, dir) {
 		return 0
@@ -235,14 +255,19 @@ func (fs *FS) GrantLease(ctx context.Context, h *vfs.LeaseHolder, dir fsapi.Ino,
 	if err != nil || !fs.leases.add(leasedRange{first, first + fsapi.Ino(n), h}) {
 		return 0
 	}
-	// Once the gate is free, a concurrent directory rename has either seen the lease or finished.
-	fs.gate.RLock()
-	fs.gate.RUnlock() //nolint:staticcheck // it waits for a move
-	if !fs.MayLease(ctx, dir) {
+	if !fs.mayStillLease(ctx, dir) {
 		fs.EndLease(h, first, first+1)
 		return 0
 	}
 	return first
+}
+
+// mayStillLease repeats MayLease after a range was added. Once the gate is free, a concurrent directory rename has either
+// seen the lease or finished.
+func (fs *FS) mayStillLease(ctx context.Context, dir fsapi.Ino) bool {
+	fs.gate.RLock()
+	fs.gate.RUnlock() //nolint:staticcheck // it waits for a move
+	return fs.MayLease(ctx, dir)
 }
 
 // EndLease ends the lease of h on the ranges that begin in [from, to).
@@ -261,6 +286,9 @@ func (fs *FS) EndLease(h *vfs.LeaseHolder, from, to fsapi.Ino) {
 	if span.end == 0 {
 		return
 	}
+	if !t.holdsLocked(h) {
+		t.reserved.drop(h)
+	}
 	t.recentlyEnded[t.endSeq.Add(1)%uint64(len(t.recentlyEnded))] = span // before count, which callers read first
 	t.count.Store(int32(len(t.ranges)))
 	t.ended.Notify()
@@ -271,10 +299,15 @@ func (fs *FS) HoldsLease(h *vfs.LeaseHolder) bool {
 	t := &fs.leases
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	return slices.ContainsFunc(t.ranges, func(r leasedRange) bool { return r.holder == h })
+	return t.holdsLocked(h)
 }
 
-// MayLease reports whether a client can predict the outcome of changes below dir (L3). It returns false on any error.
+func (l *dirLeases) holdsLocked(h *vfs.LeaseHolder) bool {
+	return slices.ContainsFunc(l.ranges, func(r leasedRange) bool { return r.holder == h })
+}
+
+// MayLease reports whether a client can predict the outcome of changes below dir, quotas aside (L3). It returns false on
+// any error.
 func (fs *FS) MayLease(ctx context.Context, dir fsapi.Ino) bool {
 	if fs.readOnly() || fs.reclaiming.Load() || fs.o.Meta.CheckDiskSpace() != nil {
 		return false
@@ -293,28 +326,12 @@ func (fs *FS) MayLease(ctx context.Context, dir fsapi.Ino) bool {
 	if m, err := fs.admission.space.sample(ctx, &fs.admission, d, spaceSampleTTL); err != nil || fs.o.FreeSpace != nil && m.freeAfter(fs.writeback.budget, leaseMinFreeBytes) < 0 {
 		return false
 	}
-	allowed := false
+	depth := 0
 	err = fs.view(ctx, func(tx *meta.Tx) (err error) {
-		allowed, err = hasNoLimits(tx, dir)
+		depth, err = tx.Depth(dir)
 		return err
 	})
-	return err == nil && allowed
-}
-
-// hasNoLimits reports whether no quota applies below dir, and dir is far from the depth limit.
-func hasNoLimits(tx *meta.Tx, dir fsapi.Ino) (bool, error) {
-	in, err := tx.Inode(dir)
-	if err != nil {
-		return false, err
-	}
-	if _, q, err := tx.NearestQuota(in); err != nil || q != (meta.Quota{}) {
-		return false, err
-	}
-	if hasQuotas, err := tx.HasOwnerQuotas(); err != nil || hasQuotas {
-		return false, err
-	}
-	depth, err := tx.Depth(dir)
-	return depth <= leaseMaxDepth, err
+	return err == nil && depth <= leaseMaxDepth
 }
 
 // checkPresetIno verifies that a client-chosen inode number is unused, and is leased to the caller or was allocated before
@@ -335,7 +352,8 @@ func (v *volume) checkPresetIno(ctx context.Context, tx *meta.Tx, ino fsapi.Ino)
 }
 
 // checkLeases returns a leaseError if an inode that the transaction has read is leased, or was since endSeq was read. A
-// change of inheritance recalls all leases, because other quotas and policies may apply afterwards (L3).
+// change of inheritance recalls all leases, because other quotas and policies may apply afterwards (L3). So does
+// the use of space that is reserved for them.
 func (m *mutation) checkLeases(endSeq uint64) error {
 	t := &m.fs.leases
 	if t.count.Load() == 0 && t.endSeq.Load() == endSeq {
@@ -348,6 +366,9 @@ func (m *mutation) checkLeases(endSeq uint64) error {
 	}
 	if m.inheritanceChanged && t.count.Load() > 0 {
 		return leaseError(anyIno)
+	}
+	if uses, err := meta.UsesReservation(m.x.tx); err != nil || uses {
+		return cmp.Or(err, error(leaseError(anyIno)))
 	}
 	return nil
 }

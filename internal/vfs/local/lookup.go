@@ -18,7 +18,7 @@ func (fs *FS) Lookup(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 	for {
 		leaseSeq := fs.leases.endSeq.Load()
 		a, err := fs.lookup(ctx, c, dir, name)
-		if err != nil || !fs.leases.leasedToOther(ctx, a.Ino) && !fs.leases.endedSince(leaseSeq, a.Ino) {
+		if err != nil || !fs.leases.mustRecall(ctx, a.Ino) && !fs.leases.endedSince(leaseSeq, a.Ino) {
 			return a, err
 		}
 		if err := fs.leases.recall(ctx, a.Ino); err != nil {

@@ -9,7 +9,7 @@ import (
 )
 
 // MakeAll creates many inodes in one transaction, which also records call. It is a fast path for the holder of a
-// directory lease, under which no quota, retention or default ACL applies (L3 in lease.go). An entry may lie in a directory that an
+// directory lease, under which no retention or default ACL applies (L3 in lease.go). An entry may lie in a directory that an
 // earlier one creates. If it returns false, nothing was done: the caller falls back to Mknod, which reports the error.
 func (fs *FS) MakeAll(ctx context.Context, call fsapi.Call, list []vfs.NewEntry) bool {
 	m := fs.newMutation(ctx, &fsapi.Cred{Call: call}, vfs.OpMknod)

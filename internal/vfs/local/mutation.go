@@ -358,6 +358,7 @@ func (m *mutation) transact(tx *meta.Tx, apply func(x *txOp) error) error {
 	m.paths, m.inheritanceChanged, m.events = pathCache{}, false, m.events[:0]
 	tx.SetCaller(m.c)
 	tx.SetUser(m.c)
+	meta.SetReservations(tx, m.fs.leases.reserved.binding(m.ctx))
 
 	leaseSeq := m.fs.leases.endSeq.Load()
 	err := apply(&m.x)

@@ -4,6 +4,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
 )
 
 // publish updates the caches after the commit, and notifies the watchers. Lookups of cached entries take no lock, so
@@ -126,6 +127,12 @@ func (m *mutation) installChanged(u *inodeUse, seq kv.Seq) {
 	if u.atimeSet {
 		n.in.Atime, n.dirtyAttrs = in.Atime, n.dirtyAttrs&^attrAtime
 	}
+	if n.isDir() && !u.attrsSet && m.onlyCreates() {
+		if n.seq != n.grownTo {
+			n.grownFrom = n.seq
+		}
+		n.grownTo = seq
+	}
 	complete := n.entriesCompleteLocked()
 	if n.installLocked(in, seq); complete {
 		n.entriesCompleteAt = n.in.Change
@@ -143,4 +150,9 @@ func (m *mutation) installChanged(u *inodeUse, seq kv.Seq) {
 	if !n.isDir() && in.Nlink > 0 && (in.Parent != u.parent || in.Nlink > 1 || u.nlink != 1) {
 		n.policy, n.quota = nil, nil
 	}
+}
+
+// onlyCreates reports whether the transaction is the creation of one name.
+func (m *mutation) onlyCreates() bool {
+	return m.op.Kind == vfs.OpMknod && len(m.logged) == 1 && m.logged[0].Kind == fsapi.ChangeCreate
 }

@@ -66,6 +66,8 @@ type node struct {
 	entries       map[string]fsapi.Ino // cached directory entries
 	// entriesCompleteAt is the value of in.Change at which entries was complete; 0: never.
 	entriesCompleteAt uint64
+	// The transactions after grownFrom, up to grownTo, have only added entries to the directory.
+	grownFrom, grownTo kv.Seq
 
 	// These serve the intent log, and are guarded by mu.
 	committedChange  uint64

@@ -174,6 +174,9 @@ func (adm *admission) chargeQuota(ctx context.Context, r *quotaLimit, n *node, o
 	if r.ino != fsapi.RootIno {
 		adm.trackIfUnlinked(n)
 	}
+	if err := adm.spareReservation(ctx, r, length); err != nil {
+		return err
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	granted := adm.grantedBytes(r)

@@ -250,6 +250,20 @@ func (fs *FS) AwaitDurable(ctx context.Context, inos ...fsapi.Ino) error {
 	return nil
 }
 
+// AwaitLookup is AwaitDurable for the result of a lookup in dir, which is found, or 0 for a missing name. It does not wait for
+// the creation of other names.
+func (fs *FS) AwaitLookup(ctx context.Context, dir, found fsapi.Ino) error {
+	if d := fs.names.nodes.pinCached(dir); d != nil {
+		d.mu.RLock()
+		onlyGrew := d.seq == d.grownTo && fs.o.Meta.IsDurable(d.grownFrom)
+		d.mu.RUnlock()
+		if d.unpin(); onlyGrew {
+			return fs.AwaitDurable(ctx, found)
+		}
+	}
+	return fs.AwaitDurable(ctx, dir, found)
+}
+
 // IsDurable reports, without blocking, whether AwaitDurable is known to be unnecessary for ino.
 func (fs *FS) IsDurable(ino fsapi.Ino) bool {
 	n := fs.names.nodes.pinCached(ino)

@@ -36,6 +36,7 @@ const (
 	OpBatch       uint16 = 19
 	OpSyncfs      uint16 = 20
 	OpParent      uint16 = 21
+	OpXattrs      uint16 = 22 // the Xattrs of an Inode
 
 	OpFileAttr  uint16 = 30
 	OpRead      uint16 = 31
@@ -137,7 +138,22 @@ type Hello struct {
 	Predecessor fsapi.SessionID
 	// Node names the node in whose server process the mount runs; "": it has a process of its own.
 	Node string
+	// Features are those that the client has.
+	Features Features
 }
+
+// Features is a set of extensions of the protocol. One is used only if both sides have it.
+type Features uint32
+
+// The features. The bits cross the wire.
+const (
+	// FeatureListings covers ReadDir.Dir, OpXattrs, Inode.WantPermissionLease and Range.AlsoClose.
+	FeatureListings Features = 1 << iota
+	// FeatureLeaseTerms covers LeaseTerms, OpLeaseDir, DeferReplace and Applied.Recall.
+	FeatureLeaseTerms
+
+	AllFeatures = FeatureListings | FeatureLeaseTerms
+)
 
 // LockLoss reports that a session's locks of a file were revoked.
 type LockLoss struct {
@@ -168,6 +184,7 @@ func (m *Hello) Fields(c *Coder) {
 	flag(c, &m.CanWriteBack)
 	num(c, &m.Predecessor)
 	text(c, &m.Node)
+	num(c, &m.Features)
 }
 
 // State says how much of a client's session the server still has.
@@ -204,6 +221,8 @@ type Welcome struct {
 	User *fsapi.Cred
 	// Succeeds means that the server keeps the locks and unlinked files of Hello.Predecessor until OpReclaimed.
 	Succeeds bool
+	// Features are those of Hello.Features that the server has, too.
+	Features Features
 }
 
 // Fields implements Message.
@@ -224,6 +243,7 @@ func (m *Welcome) Fields(c *Coder) {
 	flag(c, &m.Confined)
 	optional(c, &m.User, cred)
 	flag(c, &m.Succeeds)
+	num(c, &m.Features)
 }
 
 // Empty is a message without fields.
@@ -265,12 +285,16 @@ func (m *Named) Fields(c *Coder) {
 type Inode struct {
 	Ino       fsapi.Ino
 	WantLease bool
+	// WantPermissionLease requests the part of a cache lease that covers the mode, the owner and the extended attributes.
+	// It outlasts changes of a directory's names.
+	WantPermissionLease bool
 }
 
 // Fields implements Message.
 func (m *Inode) Fields(c *Coder) {
 	num(c, &m.Ino)
 	flag(c, &m.WantLease)
+	flag(c, &m.WantPermissionLease)
 }
 
 // Inodes is the request of OpCommits. The reply has the attributes of the files that were committed.
@@ -285,6 +309,8 @@ type ReadSmall struct {
 	Ino     fsapi.Ino
 	Flags   vfs.OpenFlags
 	MaxSize uint32
+	// Prefetch says that no program has asked yet. The call then fails where it would recall a directory lease.
+	Prefetch bool
 }
 
 // Fields implements Message.
@@ -294,6 +320,7 @@ func (m *ReadSmall) Fields(c *Coder) {
 	num(c, &m.Flags)
 	num(c, &m.MaxSize)
 	credTail(c, &m.Cred)
+	flag(c, &m.Prefetch)
 }
 
 // SmallFile is the reply to ReadSmall.
@@ -570,6 +597,8 @@ type Range struct {
 	Off, N int64
 	Hole   bool // OpSeek looks for a hole, not for data
 	Data   fsapi.WriteSeq
+	// AlsoClose are further handles for OpClose.
+	AlsoClose []uint64
 }
 
 // Fields implements Message.
@@ -580,6 +609,7 @@ func (m *Range) Fields(c *Coder) {
 	signed(c, &m.N)
 	flag(c, &m.Hole)
 	writeSeq(c, &m.Data)
+	list(c, &m.AlsoClose, num[uint64])
 }
 
 // Write is the request of OpWrite. The bytes travel as the call's data; the field Data identifies the write for
@@ -709,43 +739,6 @@ func (m *Lock) Fields(c *Coder) {
 	flag(c, &m.Wait)
 	flag(c, &m.NoWait)
 	c.noWait = m.NoWait // for the function NoWait
-}
-
-// ReadDir is the request of OpReadDir, which continues after Cookie, and of OpReadNames, which continues after the
-// name After and also returns the extended attribute Xattr.
-type ReadDir struct {
-	Handle    uint64
-	Cookie    uint64
-	Attrs     bool
-	After     string
-	Xattr     string
-	Limit     uint32 // entries
-	WantLease bool
-}
-
-// Fields implements Message.
-func (m *ReadDir) Fields(c *Coder) {
-	num(c, &m.Handle)
-	num(c, &m.Cookie)
-	flag(c, &m.Attrs)
-	text(c, &m.After)
-	text(c, &m.Xattr)
-	num(c, &m.Limit)
-	flag(c, &m.WantLease)
-}
-
-// Entries is the reply to ReadDir. For OpReadNames, Values is parallel to List.
-type Entries struct {
-	List   []fsapi.Dirent
-	End    bool // nothing comes after them
-	Values []*[]byte
-}
-
-// Fields implements Message.
-func (m *Entries) Fields(c *Coder) {
-	list(c, &m.List, dirent)
-	flag(c, &m.End)
-	xattrValues(c, &m.Values)
 }
 
 // Reopen restores a handle from its token. With ForReplay the handle is for replaying earlier writes.

@@ -7,12 +7,13 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// The calls of directory leases, under which a client acknowledges changes in its new directories locally and sends
-// them later. It makes these calls only after MknodReply.Leased, which older servers never send.
+// The calls of directory leases, under which a client acknowledges changes locally and sends them later. It makes
+// these calls only after MknodReply.Leased or with FeatureLeaseTerms, which older servers never send.
 const (
 	OpGrantInos  uint16 = 90 // inode numbers for the holder of a lease
 	OpDeferred   uint16 = 91 // changes that the client has acknowledged locally
 	NoticeRecall uint16 = 92 // from the server, empty: release the lease
+	OpLeaseDir   uint16 = 93 // add a directory that exists to the lease
 )
 
 // DeferredSlot is Head.Slot of Deferred. No other call uses it.
@@ -23,12 +24,55 @@ type MknodReply struct {
 	Attr fsapi.Attr
 	// Leased says that the new directory is under the session's lease.
 	Leased bool
+	Terms  vfs.LeaseTerms
 }
 
 // Fields implements Message.
 func (m *MknodReply) Fields(c *Coder) {
 	attr(c, &m.Attr)
 	flag(c, &m.Leased)
+	leaseTerms(c, &m.Terms)
+}
+
+func leaseTerms(c *Coder, p *vfs.LeaseTerms) {
+	num(c, &p.Quota)
+	flag(c, &p.OwnerQuotas)
+}
+
+// LeaseDir is the request of OpLeaseDir.
+type LeaseDir struct {
+	Cred fsapi.Cred
+	Dir  fsapi.Ino
+}
+
+// Fields implements Message.
+func (m *LeaseDir) Fields(c *Coder) {
+	cred(c, &m.Cred)
+	num(c, &m.Dir)
+}
+
+// LeasedDir is the reply to LeaseDir. The zero value is a refusal.
+type LeasedDir struct {
+	Attr   fsapi.Attr
+	Xattrs *Xattrs
+	Entry  DirName // of the directory in its parent
+	Terms  vfs.LeaseTerms
+	Now    time.Time // by the server's clock
+	// Entries has all names but "." and "..". The first ones come with their attributes, under a cache lease.
+	Entries Entries
+	// Leased is parallel to Entries.List, and says which of the inodes are under the lease, too.
+	Leased []bool
+}
+
+// Fields implements Message.
+func (m *LeasedDir) Fields(c *Coder) {
+	attr(c, &m.Attr)
+	optionalXattrs(c, &m.Xattrs)
+	m.Entry.Fields(c)
+	leaseTerms(c, &m.Terms)
+	timestamp(c, &m.Now)
+	list(c, &m.Leased, flag)
+	m.Entries.Fields(c)
 }
 
 // InoRequest asks for Count inode numbers, of which the first will be used at or below Dir.
@@ -78,6 +122,7 @@ const (
 	DeferUnlink  DeferredKind = 4 // Dir, Name
 	DeferRmdir   DeferredKind = 5 // Dir, Name
 	DeferRename  DeferredKind = 6 // Dir, Name, ToDir, To; it replaces nothing
+	DeferReplace DeferredKind = 7 // a rename that replaces the file Replaced
 )
 
 // DeferredChange is one change that a client has acknowledged locally under its lease.
@@ -96,6 +141,7 @@ type DeferredChange struct {
 	Off        int64
 	Bytes      []byte
 	Data       fsapi.WriteSeq
+	Replaced   fsapi.Ino
 }
 
 func deferredChange(c *Coder, p *DeferredChange) {
@@ -115,6 +161,9 @@ func deferredChange(c *Coder, p *DeferredChange) {
 	signed(c, &p.Off)
 	octets(c, &p.Bytes)
 	writeSeq(c, &p.Data)
+	if p.Kind == DeferReplace { // the other kinds are older, and cannot grow
+		num(c, &p.Replaced)
+	}
 }
 
 // Deferred is a batch of changes to apply in order. A client has one in flight at a time, and resends it unchanged.
@@ -140,10 +189,13 @@ type Applied struct {
 	Tokens [][]byte
 	// Failure says why the next change failed. Those after it were not tried.
 	Failure string
+	// Recall is NoticeRecall, before the client can defer further changes in place of these.
+	Recall bool
 }
 
 // Fields implements Message.
 func (m *Applied) Fields(c *Coder) {
 	list(c, &m.Tokens, octets)
 	text(c, &m.Failure)
+	flag(c, &m.Recall)
 }

@@ -19,7 +19,7 @@ func all() []Message {
 		&Flush{}, &Sync{}, &Allocate{}, &Number{}, &CopyRange{}, &Lock{}, &ReadDir{}, &Entries{}, &Reopen{}, &ReopenToken{}, &Changes{}, &Committed{}, &Locate{}, &Located{}, &StageWrite{}, &WriteID{}, &Resend{},
 		&LookupReply{}, &BatchReply{}, &Arrive{}, &Admitted{}, &Ack{}, &HardLinks{}, &CachedResult{},
 		&Enroll{}, &Enrolled{}, &NFSClient{}, &Claim{}, &NFSClientNotice{}, &WriteBack{}, &Loss{},
-		&MknodReply{}, &InoRequest{}, &InoGrant{}, &Deferred{}, &Applied{}, &Batches{}, &BatchesReply{},
+		&MknodReply{}, &InoRequest{}, &InoGrant{}, &LeaseDir{}, &LeasedDir{}, &Xattrs{}, &Deferred{}, &Applied{}, &Batches{}, &BatchesReply{},
 	}
 }
 
@@ -52,9 +52,16 @@ func fill(v reflect.Value, r *rand.Rand) {
 		case *Welcome:
 			user := v.FieldByName("User").Interface().(*fsapi.Cred)
 			user.Client, user.NoWait, user.Account = 0, false, 0
-		case *Access, *PathAhead, *DeferredChange: // they meet no delegation or share reservation
+		case *Access, *PathAhead, *DeferredChange, *ReadDir, *LeaseDir: // they meet no delegation or share reservation
 			c := v.FieldByName("Cred").Addr().Interface().(*fsapi.Cred)
 			c.Client, c.NoWait, c.Account = 0, false, 0
+		}
+		if c, ok := v.Addr().Interface().(*DeferredChange); ok { // only one kind has Replaced
+			if r.IntN(2) == 0 || c.Kind == DeferReplace {
+				c.Kind = DeferReplace
+			} else {
+				c.Replaced = 0
+			}
 		}
 		if a, ok := v.Addr().Interface().(*fsapi.Attr); ok { // it has either a device number or a content version
 			if a.Type == fsapi.TypeRegular || r.IntN(2) == 0 {

@@ -75,7 +75,7 @@ func (d *delivery) create(dir fsapi.Ino, name string, base *fsapi.Attr, ours boo
 	return nil
 }
 
-// chooseName returns the first name for a new file that is free, or at which an earlier attempt has left it as
+// chooseName returns the first name for a new file that is free or waits to be replaced, or at which an earlier attempt has left it as
 // the inode existing.
 func (d *delivery) chooseName(dir fsapi.Ino, name string, partial bool) (to string, existing fsapi.Ino, err error) {
 	attempt := 1
@@ -89,6 +89,9 @@ func (d *delivery) chooseName(dir fsapi.Ino, name string, partial bool) (to stri
 			return to, 0, nil
 		} else if err != nil {
 			return "", 0, err
+		}
+		if attempt == 0 && d.predecessor(a.Ino) != nil {
+			return to, 0, nil
 		}
 		same, err := d.isAppliedTo(&a)
 		if err != nil && !isRefusal(err) {
@@ -123,7 +126,7 @@ func (d *delivery) publish(dir fsapi.Ino, name string, n vfs.NewNode, base *fsap
 	if err := d.setAttributes(&a); err != nil {
 		return 0, err
 	}
-	return a.Ino, d.session.Rename(d.ctx, d.cred, dir, d.tempName(), dir, name, vfs.RenameNoReplace)
+	return a.Ino, d.move(vfs.HardLink{Dir: dir, Name: d.tempName()}, vfs.HardLink{Dir: dir, Name: name})
 }
 
 // copyBase writes the content on which the entry's writes are applied: the entry's own Base if it has one, and

@@ -277,3 +277,8 @@ func (fs *FS) Refresh() <-chan struct{} {
 	close(done)
 	return done
 }
+
+// AwaitNames is remote.FS.AwaitNames.
+func (fs *FS) AwaitNames(ctx context.Context, dir fsapi.Ino) error {
+	return fs.session.AwaitNames(ctx, dir)
+}

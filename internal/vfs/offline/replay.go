@@ -29,7 +29,8 @@ type replay struct {
 	onEnd func(*delivery, error)
 
 	byIno       map[fsapi.Ino]*delivery
-	interrupted atomic.Pointer[error] // the server was lost, so later steps would build on unknown results
+	byNewName   map[vfs.HardLink]*delivery // the files that the batch creates or renames
+	interrupted atomic.Pointer[error]      // the server was lost, so later steps would build on unknown results
 
 	stagingMu sync.Mutex
 	staging   map[fsapi.Ino]*stagingDir // guarded by stagingMu
@@ -47,6 +48,10 @@ type delivery struct {
 	moving    bool // see rename
 	alone     bool // see errNeedsTurn
 	ended     bool
+	failure   error // with which it has ended
+
+	successor *delivery // that takes the name of a removed file: see replace.go
+	replaced  bool      // it has
 
 	// The outcome.
 	lacksWrites bool      // the inode has not got the entry's content
@@ -67,21 +72,37 @@ func (r *replay) run() error {
 		d := &delivery{replay: r, entry: e, cred: e.Writer.cred(), begun: e.Begun}
 		all, r.byIno[e.Ino] = append(all, d), d
 	}
+	r.byNewName = newNames(all)
 	childrenFirst := slices.Clone(all)
 	slices.Reverse(childrenFirst)
 
 	r.step(all, parallelDeliveries, (*delivery).updateExisting)
 	r.step(all, 1, (*delivery).updateAlone)
-	r.step(childrenFirst, 1, (*delivery).removeDirIfEmpty)
+	r.removeDirs(childrenFirst)
 	r.step(all, 1, (*delivery).finishRename)
-	r.step(childrenFirst, 1, (*delivery).removeDirIfEmpty) // renames have emptied more
+	r.removeDirs(childrenFirst) // renames have emptied more
 	r.step(all, 1, (*delivery).makeDir)
 	r.step(all, parallelDeliveries, (*delivery).makeFile)
 	r.step(childrenFirst, 1, (*delivery).finishDir)
+	for _, d := range all { // also after an interruption: the next attempt would not know the successor
+		d.finishReplaced()
+	}
 	if err := r.interrupted.Load(); err != nil {
 		return *err
 	}
 	return nil
+}
+
+// removeDirs removes the directories that are empty, until that empties no more. One that was moved may be older than its parent.
+func (r *replay) removeDirs(all []*delivery) {
+	for again := true; again; {
+		again = false
+		r.step(all, 1, func(d *delivery) (done bool, err error) {
+			done, err = d.removeDirIfEmpty()
+			again = again || done
+			return done, err
+		})
+	}
 }
 
 // step calls do for the entries that have not ended, in order, with at most parallel calls at a time.
@@ -91,7 +112,7 @@ func (r *replay) step(all []*delivery, parallel int, do func(*delivery) (done bo
 	for range parallel {
 		workers.Go(func() {
 			for n := taken.Add(1); n <= int64(len(all)) && r.interrupted.Load() == nil; n = taken.Add(1) {
-				if d := all[n-1]; !d.ended {
+				if d := all[n-1]; !d.ended && d.successor == nil {
 					d.endStep(do(d))
 				}
 			}
@@ -105,7 +126,7 @@ func (d *delivery) endStep(done bool, err error) {
 	if err != nil && d.isInterruption(err) {
 		d.interrupted.Store(&err)
 	} else if err != nil || done {
-		d.ended = true
+		d.ended, d.failure = true, err
 		d.onEnd(d, err)
 	}
 }
@@ -161,6 +182,9 @@ func (d *delivery) updateExisting() (done bool, err error) {
 		at, err := d.currentName(d.Names)
 		if err != nil {
 			return false, err
+		}
+		if at != nil && d.yieldName(*at) {
+			return false, nil
 		}
 		if at != nil { // else the server has made the removal, and the file lives on under another name
 			return true, d.unlink()

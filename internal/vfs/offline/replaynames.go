@@ -33,7 +33,7 @@ func (d *delivery) unlink() error {
 	}
 	a, op := d.existing, vfs.Op{Kind: vfs.OpRemove, IfIno: d.Ino}
 	if a.Type == fsapi.TypeRegular && a.Nlink == 1 {
-		if a.Size > 0 && !d.Lineage.Includes(a) {
+		if d.hasForeignContent() {
 			d.drop("was not removed: it was changed on the server meanwhile")
 			return nil
 		}
@@ -46,14 +46,23 @@ func (d *delivery) unlink() error {
 	return err
 }
 
-// removeDurably runs op on a name.
-func (d *delivery) removeDurably(at *vfs.HardLink, op vfs.Op) error {
+// hasForeignContent reports whether another client has written to the existing inode.
+func (d *delivery) hasForeignContent() bool {
+	a := d.existing
+	return a.Type == fsapi.TypeRegular && a.Size > 0 && !d.Lineage.Includes(a)
+}
+
+func (d *delivery) pathOf(at vfs.HardLink) (string, error) {
 	dir, err := vfs.PathOf(d.ctx, d.session, at.Dir)
-	if err != nil {
+	return path.Join(dir, at.Name), err
+}
+
+// removeDurably runs op on a name, and with it the operations that follow.
+func (d *delivery) removeDurably(at *vfs.HardLink, op vfs.Op, then ...vfs.Op) (err error) {
+	if op.Path, err = d.pathOf(*at); err != nil {
 		return err
 	}
-	op.Path = path.Join(dir, at.Name)
-	if _, synced, err := d.session.BatchAndSync(d.ctx, d.cred, []vfs.Op{op}, at.Dir); err != nil || synced {
+	if _, synced, err := d.session.BatchAndSync(d.ctx, d.cred, append([]vfs.Op{op}, then...), at.Dir); err != nil || synced {
 		return err
 	}
 	return d.session.Syncfs(d.ctx)
@@ -98,7 +107,7 @@ func (d *delivery) rename() (from *vfs.HardLink, err error) {
 		return nil, err
 	}
 	moveTo := func(dir fsapi.Ino, name string) error {
-		return d.session.Rename(d.ctx, d.cred, from.Dir, from.Name, dir, name, vfs.RenameNoReplace)
+		return d.move(*from, vfs.HardLink{Dir: dir, Name: name})
 	}
 	if d.keepsName {
 		return from, errIncomplete

@@ -21,7 +21,7 @@ type backlog struct {
 	wakeup chan struct{} // capacity 1; wakes the sender
 
 	list       []*deferredChange
-	bytes      int                  // of data in list
+	bytes      int                  // the weight of list
 	lastSeq    uint64               // number of the newest change
 	newest     map[fsapi.Ino]uint64 // number of each inode's newest change in list
 	awaitedSeq uint64               // a caller waits for the changes up to this number
@@ -43,7 +43,17 @@ type deferredChange struct {
 	write    *pendingWrite     // nil: it changes no data
 }
 
-func (ch *deferredChange) inos() [3]fsapi.Ino { return [...]fsapi.Ino{ch.Ino, ch.Dir, ch.ToDir} }
+func (ch *deferredChange) inos() [4]fsapi.Ino {
+	return [...]fsapi.Ino{ch.Ino, ch.Dir, ch.ToDir, ch.Replaced}
+}
+
+// weight returns how many bytes the change counts for in the bounds. Replacing a file makes the server wait for its drives.
+func (ch *deferredChange) weight() int {
+	if ch.Kind == message.DeferReplace {
+		return batchBytes / 32
+	}
+	return len(ch.Bytes)
+}
 
 // Bounds of the backlog. A batch uses the control connection, and a recall waits for the whole backlog.
 const (
@@ -73,7 +83,7 @@ func (b *backlog) hasUpTo(number uint64) bool { return len(b.list) > 0 && b.list
 func (b *backlog) add(ch *deferredChange) {
 	b.lastSeq++
 	ch.Seq = b.lastSeq
-	b.list, b.bytes = append(b.list, ch), b.bytes+len(ch.Bytes)
+	b.list, b.bytes = append(b.list, ch), b.bytes+ch.weight()
 	for _, ino := range ch.inos() {
 		if ino != 0 {
 			b.newest[ino] = ch.Seq
@@ -89,7 +99,7 @@ func (b *backlog) add(ch *deferredChange) {
 func bypassesBacklog(op uint16) bool {
 	switch op {
 	case message.OpRenew, message.OpGrantInos, message.OpCommit, message.OpCommits, message.OpTrimRecords, message.OpClose, message.OpReopen, message.OpBye,
-		message.OpLookup, message.OpGetattr, message.OpGetxattr, message.OpOpen, message.OpReadSmall, message.OpFileAttr, message.OpRead, message.OpWrite:
+		message.OpLookup, message.OpGetattr, message.OpGetxattr, message.OpXattrs, message.OpParent, message.OpLeaseDir, message.OpOpen, message.OpReadSmall, message.OpFileAttr, message.OpRead, message.OpWrite:
 		return true
 	}
 	return false
@@ -138,14 +148,14 @@ func (d *dirLease) waitLocked(ctx context.Context) error {
 	return d.fs.waitOrPoll(ctx, progress)
 }
 
-// pending returns the length of the backlog, and a lower bound of the inode numbers in it.
-func (d *dirLease) pending() (changes int, lowest fsapi.Ino) {
+// pending returns the length of the backlog.
+func (d *dirLease) pending() int {
 	if d.disabled() {
-		return 0, 0
+		return 0
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return len(d.backlog.list), d.lowestIno
+	return len(d.backlog.list)
 }
 
 // run sends batches, and gives the lease back when it is idle, until the FS is closed.
@@ -160,6 +170,7 @@ func (d *dirLease) run() {
 			}
 			continue
 		}
+		mayRelease := d.prepareRelease()
 		l, err := fs.awaitLink(fs.ctx, lost, nil)
 		switch {
 		case err != nil: // the server refuses us for now
@@ -167,12 +178,23 @@ func (d *dirLease) run() {
 		case !l.beginCall():
 			lost = l
 		default:
-			if d.sendBatch(l) != nil {
+			if d.sendBatch(l, mayRelease) != nil {
 				lost = l
 			}
 			l.endCall()
 		}
 	}
+}
+
+// prepareRelease reports whether only the release is left to send. It then gives the server the handles of openLeased.
+func (d *dirLease) prepareRelease() bool {
+	d.mu.Lock()
+	due := d.releasePending && len(d.backlog.list) == 0
+	d.mu.Unlock()
+	if due {
+		promoteAll(d.fs.ctx, d.fs.cachedOpens.withoutData())
+	}
+	return due
 }
 
 // batchDue reports whether to send a batch now. If not, next fires when to check again; nil: only after a wakeup.
@@ -195,7 +217,7 @@ func (d *dirLease) batchDue() (due bool, next <-chan time.Time) {
 }
 
 // nextBatch returns the in-flight batch for retransmission, or builds a new one.
-func (d *dirLease) nextBatch() *message.Deferred {
+func (d *dirLease) nextBatch(mayRelease bool) *message.Deferred {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	b := &d.backlog
@@ -215,17 +237,17 @@ func (d *dirLease) nextBatch() *message.Deferred {
 		if r := ch.inoRange; r != nil && (len(q.Ranges) == 0 || q.Ranges[len(q.Ranges)-1].First != r.First) {
 			q.Ranges = append(q.Ranges, *r)
 		}
-		q.Changes, bytes = append(q.Changes, ch.DeferredChange), bytes+len(ch.Bytes)
+		q.Changes, bytes = append(q.Changes, ch.DeferredChange), bytes+ch.weight()
 	}
 	// The release is a batch of its own: once other clients see the changes, they must never be resent.
-	q.Release = d.releasePending && len(b.list) == 0
+	q.Release = mayRelease && d.releasePending && len(b.list) == 0
 	b.batch, b.generation = q, d.generation
 	return q
 }
 
 // sendBatch sends a batch and applies the reply. After an error the link is closed, and the batch must be resent.
-func (d *dirLease) sendBatch(l *link) error {
-	q, sentAt := d.nextBatch(), d.fs.o.SinceBoot()
+func (d *dirLease) sendBatch(l *link, mayRelease bool) error {
+	q, sentAt := d.nextBatch(mayRelease), d.fs.o.SinceBoot()
 	var a message.Applied
 	reply, _, err := l.control.Call(d.fs.ctx, message.OpDeferred, message.Marshal(q), nil, nil)
 	if err == nil {
@@ -248,6 +270,8 @@ func (d *dirLease) sendBatch(l *link) error {
 		d.fs.Unsaved.handOverLocked(nil, true, cmp.Or(err, errors.New(a.Failure)))
 	case q.Release && b.generation == d.generation:
 		d.held, d.releasePending = false, false
+	case a.Recall && !d.releasePending:
+		d.releaseLocked()
 	}
 	b.wakeWaiters()
 	return nil
@@ -271,7 +295,7 @@ func (d *dirLease) onAppliedLocked(ch *deferredChange, token []byte) {
 // retireLocked forgets a change that was made, or handed over. REQUIRES d.mu.
 func (d *dirLease) retireLocked(ch *deferredChange, applied bool) {
 	b := &d.backlog
-	b.bytes -= len(ch.Bytes)
+	b.bytes -= ch.weight()
 	for _, ino := range ch.inos() {
 		if b.newest[ino] == ch.Seq {
 			delete(b.newest, ino)
@@ -285,6 +309,9 @@ func (d *dirLease) retireLocked(ch *deferredChange, applied bool) {
 		i.release()
 	case ch.Kind != message.DeferMake:
 		d.fs.cache.invalidate(d.fs.ctx, ch.Ino, afterChange)
+		if ch.Replaced != 0 {
+			d.fs.cache.invalidate(d.fs.ctx, ch.Replaced, afterChange)
+		}
 	case ch.file != nil:
 		if ch.file.pendingCreate = nil; ch.closed && ch.Handle != 0 {
 			d.fs.closeHandle(ch.Handle)
@@ -321,8 +348,8 @@ func (d *dirLease) onSessionEnded() {
 
 // replay sends the backlog to a restarted server, during its grace period.
 func (d *dirLease) replay(l *link) error {
-	for n, _ := d.pending(); n > 0; n, _ = d.pending() {
-		if err := d.sendBatch(l); err != nil {
+	for d.pending() > 0 {
+		if err := d.sendBatch(l, false); err != nil {
 			return err
 		}
 	}
@@ -333,8 +360,8 @@ func (d *dirLease) replay(l *link) error {
 func (d *dirLease) shutdown(ctx context.Context) error {
 	d.release(false)
 	err := d.flushAll(ctx)
-	if n, _ := d.pending(); err != nil && n > 0 {
-		return fsapi.Errorf(fsapi.Lost, "%d changes of new files and directories could not be saved on the server: %s", n, err.Error())
+	if n := d.pending(); err != nil && n > 0 {
+		return fsapi.Errorf(fsapi.Lost, "%d changes of files and directories could not be saved on the server: %s", n, err.Error())
 	}
 	return err
 }

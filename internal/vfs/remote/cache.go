@@ -40,6 +40,29 @@ type cache struct {
 type invalidation struct {
 	ino fsapi.Ino
 	at  time.Duration // by Options.SinceBoot, for another client's change; 0: this FS made it
+	// scope is leaseNames for a change of a directory's entries, which leaves its permissions leased.
+	scope leaseScope
+}
+
+// leaseScope is the part of an inode that an invalidation or a reply is about.
+type leaseScope uint8
+
+const (
+	leaseNames       leaseScope = 1 << iota // entries, times, size and content
+	leasePermissions                        // mode, owner and extended attributes
+	leaseAll         = leaseNames | leasePermissions
+)
+
+func (h *invalidation) affects(ino fsapi.Ino, scope leaseScope) bool {
+	return h.ino == ino && h.scope&scope != 0
+}
+
+// listedName is an entry of a cached listing.
+type listedName struct {
+	name   string
+	ino    fsapi.Ino
+	typ    fsapi.FileType
+	cookie uint64
 }
 
 // cacheEntry is the cached state of an inode.
@@ -51,6 +74,14 @@ type cacheEntry struct {
 	names     map[string]fsapi.Ino
 	complete  bool             // names has every entry of the directory
 	parent    *message.DirName // the result of Parent; nil: not cached
+	listing   []listedName     // the first entries of the directory, in the server's order
+	listedAll bool             // listing has them all
+
+	// These need only the lease on the permissions.
+	xattrs *message.Xattrs // immutable; nil: not known
+	busy   *busyDir        // nil: this FS does not share the directory with other writers
+
+	walk walkHint
 }
 
 // Bounds of the cache. Options.MemoryScale lowers the first three.
@@ -86,19 +117,24 @@ func (c *cache) clearLocked() {
 
 // beginFill returns the sequence number to pass to fill after a call, and whether the call should request a lease.
 func (c *cache) beginFill(inos ...fsapi.Ino) (startSeq uint64, wantLease bool) {
+	return c.beginFillOf(leaseAll, inos...)
+}
+
+// beginFillOf is beginFill for a part of the inodes.
+func (c *cache) beginFillOf(scope leaseScope, inos ...fsapi.Ino) (startSeq uint64, wantLease bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.leaseDuration == 0 {
 		return 0, false
 	}
-	if c.contendedLocked(contentionWindow, inos) {
+	if c.contendedLocked(contentionWindow, scope, inos...) {
 		return 0, false
 	}
 	return c.seq, true
 }
 
 // contendedLocked reports whether another client changed one of the inodes within window. REQUIRES c.mu.
-func (c *cache) contendedLocked(window time.Duration, inos []fsapi.Ino) bool {
+func (c *cache) contendedLocked(window time.Duration, scope leaseScope, inos ...fsapi.Ino) bool {
 	now := c.fs.o.SinceBoot()
 	for n := c.seq; n > 0 && n+uint64(len(c.recent)) > c.seq; n-- {
 		h := &c.recent[n%uint64(len(c.recent))]
@@ -108,7 +144,7 @@ func (c *cache) contendedLocked(window time.Duration, inos []fsapi.Ino) bool {
 		if now-h.at > window {
 			break
 		}
-		if slices.Contains(inos, h.ino) {
+		if h.scope&scope != 0 && slices.Contains(inos, h.ino) {
 			return true
 		}
 	}
@@ -121,17 +157,22 @@ func (fs *FS) Contended(ino fsapi.Ino) bool {
 	c := &fs.cache
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.leaseDuration != 0 && c.contendedLocked(2*contentionWindow, []fsapi.Ino{ino}) // doubled, to cover a call without a lease at the end of the window
+	return c.leaseDuration != 0 && c.contendedLocked(2*contentionWindow, leaseAll, ino) // doubled, to cover a call without a lease at the end of the window
 }
 
 // fill updates an inode's entry from a reply, unless it was invalidated after startSeq. It evicts entries beyond the bounds.
 func (c *cache) fill(startSeq uint64, ino fsapi.Ino, update func(*cacheEntry)) {
+	c.fillPart(startSeq, leaseAll, ino, update)
+}
+
+// fillPart is fill for a reply about a part of the inode.
+func (c *cache) fillPart(startSeq uint64, scope leaseScope, ino fsapi.Ino, update func(*cacheEntry)) {
 	if ino == 0 || ino >= fsapi.FirstVirtualIno {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.leaseDuration == 0 || c.changedSinceLocked(startSeq, ino) {
+	if c.leaseDuration == 0 || c.changedSinceLocked(startSeq, scope, ino) {
 		return
 	}
 	entry := c.entries[ino]
@@ -144,11 +185,21 @@ func (c *cache) fill(startSeq uint64, ino fsapi.Ino, update func(*cacheEntry)) {
 		entry.attr = fsapi.Attr{}
 	}
 	c.bytes, c.names = c.bytes+int64(len(entry.data)), c.names+len(entry.names)
-	for other := range c.entries { // random eviction
-		if part := max(float64(c.fs.o.MemoryScale), 1.0/8); float64(len(c.entries)) <= part*maxCachedInodes && float64(c.bytes) <= part*maxCachedBytes && float64(c.names) <= part*maxCachedNames {
+	c.evictLocked()
+}
+
+// evictLocked drops random entries beyond the bounds, or only their data if that is enough. REQUIRES c.mu.
+func (c *cache) evictLocked() {
+	part := max(float64(c.fs.o.MemoryScale), 1.0/8)
+	for ino, entry := range c.entries {
+		switch {
+		case float64(len(c.entries)) > part*maxCachedInodes || float64(c.names) > part*maxCachedNames:
+			c.dropLocked(ino)
+		case float64(c.bytes) > part*maxCachedBytes:
+			c.bytes, entry.data = c.bytes-int64(len(entry.data)), nil
+		default:
 			return
 		}
-		c.dropLocked(other)
 	}
 }
 
@@ -160,10 +211,10 @@ func (c *cache) dropLocked(ino fsapi.Ino) {
 }
 
 // logInvalidationLocked keeps replies that are in flight from filling the inode's entry. REQUIRES c.mu.
-func (c *cache) logInvalidationLocked(ino fsapi.Ino, at time.Duration) {
+func (c *cache) logInvalidationLocked(ino fsapi.Ino, scope leaseScope, at time.Duration) {
 	if ino != 0 {
 		c.seq++
-		c.recent[c.seq%uint64(len(c.recent))] = invalidation{ino, at}
+		c.recent[c.seq%uint64(len(c.recent))] = invalidation{ino, at, scope}
 	}
 }
 
@@ -179,9 +230,18 @@ func (c *cache) applyChange(m *fsapi.Change, own bool) {
 		c.applyOwnChangeLocked(m)
 	default:
 		now := c.fs.o.SinceBoot()
-		for _, ino := range [...]fsapi.Ino{m.Ino, m.Dir, m.FromDir} {
-			c.invalidateLocked(ino, now)
-		}
+		c.invalidateLocked(m.Ino, now)
+		c.invalidateNamesLocked(m.Dir, now)
+		c.invalidateNamesLocked(m.FromDir, now)
+	}
+}
+
+// invalidateNamesLocked is invalidateLocked that keeps what the lease on the permissions covers. REQUIRES c.mu.
+func (c *cache) invalidateNamesLocked(dir fsapi.Ino, at time.Duration) {
+	c.logInvalidationLocked(dir, leaseNames, at)
+	if entry := c.entries[dir]; entry != nil {
+		c.names -= len(entry.names)
+		*entry = cacheEntry{xattrs: entry.xattrs, busy: entry.busy, walk: entry.walk}
 	}
 }
 
@@ -192,12 +252,21 @@ func (c *cache) applyOwnChangeLocked(m *fsapi.Change) {
 		if ino == m.Ino && m.Kind == fsapi.ChangeCreate && m.Type == fsapi.TypeDirectory {
 			continue // it is new: see fillCreated
 		}
-		c.logInvalidationLocked(ino, 0)
-		if entry := c.entries[ino]; entry != nil {
-			entry.attr = fsapi.Attr{}
-			if ino == m.Ino {
-				entry.parent = nil
-			}
+		scope := leaseNames
+		if ino == m.Ino {
+			scope = leaseAll
+		}
+		c.logInvalidationLocked(ino, scope, 0)
+		entry := c.entries[ino]
+		if entry == nil {
+			continue
+		}
+		entry.attr, entry.listing, entry.listedAll = fsapi.Attr{}, nil, false
+		if ino == m.Ino {
+			entry.parent, entry.xattrs = nil, nil
+		}
+		if ino == m.Ino || m.Kind != fsapi.ChangeCreate || m.Type != fsapi.TypeRegular {
+			entry.busy = nil
 		}
 	}
 	switch m.Kind {
@@ -238,7 +307,7 @@ func (c *cache) forgetNameLocked(dir fsapi.Ino, name string) {
 
 // invalidateLocked drops an inode's entry, and the replies in flight for it. at is invalidation.at. REQUIRES c.mu.
 func (c *cache) invalidateLocked(ino fsapi.Ino, at time.Duration) {
-	c.logInvalidationLocked(ino, at)
+	c.logInvalidationLocked(ino, leaseAll, at)
 	c.dropLocked(ino)
 }
 
@@ -246,7 +315,7 @@ func (c *cache) invalidateLocked(ino fsapi.Ino, at time.Duration) {
 // data is the whole content, or nil.
 func (c *cache) fillAfterWrite(startSeq uint64, a *fsapi.Attr, data []byte) {
 	c.mu.Lock()
-	alone := c.leaseDuration != 0 && !c.changedSinceLocked(startSeq, a.Ino)
+	alone := c.leaseDuration != 0 && !c.changedSinceLocked(startSeq, leaseAll, a.Ino)
 	c.invalidateLocked(a.Ino, 0)
 	now := c.seq // later invalidations count
 	c.mu.Unlock()
@@ -271,12 +340,12 @@ func (c *cache) fillAfterCommit(startSeq uint64, ino fsapi.Ino, a *fsapi.Attr) {
 }
 
 // changedSinceLocked reports whether an inode may have changed after startSeq. REQUIRES c.mu.
-func (c *cache) changedSinceLocked(startSeq uint64, ino fsapi.Ino) bool {
+func (c *cache) changedSinceLocked(startSeq uint64, scope leaseScope, ino fsapi.Ino) bool {
 	if startSeq < c.resetSeq || c.seq-startSeq > uint64(len(c.recent)) {
 		return true
 	}
 	for n := startSeq + 1; n <= c.seq; n++ {
-		if c.recent[n%uint64(len(c.recent))].ino == ino {
+		if c.recent[n%uint64(len(c.recent))].affects(ino, scope) {
 			return true
 		}
 	}
@@ -363,7 +432,9 @@ func (c *cache) attr(ctx context.Context, ino fsapi.Ino) (a fsapi.Attr, ok bool)
 func (c *cache) parent(ctx context.Context, ino fsapi.Ino) (p *message.DirName, ok bool) {
 	ok = c.underLease(ctx, func() bool {
 		if entry := c.entries[ino]; entry != nil {
-			p = entry.parent
+			if p = entry.parent; p == nil {
+				p = c.listedNameLocked(ino, entry)
+			}
 			return p != nil
 		}
 		return false
@@ -374,9 +445,14 @@ func (c *cache) parent(ctx context.Context, ino fsapi.Ino) (p *message.DirName, 
 // skipsPermissionCheck reports whether a caller can be served without the server's permission check.
 func skipsPermissionCheck(c *fsapi.Cred) bool { return c.KernelChecked || c.Uid == 0 }
 
+// isMount reports whether a caller is a kernel, which asks for the same listings and extended attributes again and again.
+func isMount(c *fsapi.Cred) bool {
+	return c.KernelChecked && c.Door.Role == fsapi.RoleMount && c.Client == 0
+}
+
 // lookup returns the cached result of a Lookup, if ok. It checks no permissions.
 func (c *cache) lookup(ctx context.Context, dir fsapi.Ino, name string) (a fsapi.Attr, err error, ok bool) {
-	if !validName(name) || dir == fsapi.RootIno && name == vfs.VirtualName {
+	if !validName(name) || isVirtualName(dir, name) {
 		return a, nil, false
 	}
 	ok = c.underLease(ctx, func() bool {
@@ -392,10 +468,14 @@ func (c *cache) lookup(ctx context.Context, dir fsapi.Ino, name string) (a fsapi
 		if err = nil; c.entries[ino] == nil {
 			return false
 		}
-		a = c.entries[ino].attr
+		a, c.entries[ino].walk.dir = c.entries[ino].attr, dir
 		return a.Ino != 0 && !c.entries[ino].attrStale
 	})
 	return a, err, ok
+}
+
+func isVirtualName(dir fsapi.Ino, name string) bool {
+	return dir == fsapi.RootIno && name == vfs.VirtualName
 }
 
 // peekName returns the cached inode of a name, 0 if it does not exist, without checking the lease.
@@ -411,12 +491,12 @@ func (c *cache) peekName(dir fsapi.Ino, name string) (ino fsapi.Ino, known bool)
 }
 
 func (c *cache) fillLookup(startSeq uint64, dir fsapi.Ino, name string, a *fsapi.Attr, err error) {
-	if name == "." || name == ".." || err != nil && fsapi.KindOf(err) != fsapi.NotExist || dir == fsapi.RootIno && name == vfs.VirtualName {
+	if name == "." || name == ".." || err != nil && fsapi.KindOf(err) != fsapi.NotExist || isVirtualName(dir, name) {
 		return
 	}
 	c.fill(startSeq, dir, func(entry *cacheEntry) { entry.setName(name, a.Ino) })
 	if err == nil {
-		c.fill(startSeq, a.Ino, func(entry *cacheEntry) { entry.attr, entry.attrStale = *a, false })
+		c.fill(startSeq, a.Ino, func(entry *cacheEntry) { entry.attr, entry.attrStale, entry.walk.dir = *a, false, dir })
 	}
 }
 
@@ -432,29 +512,6 @@ func (c *cache) fillCreated(startSeq uint64, a *fsapi.Attr) {
 	c.fill(startSeq, a.Ino, func(entry *cacheEntry) {
 		if entry.attr, entry.attrStale = *a, false; a.Type == fsapi.TypeDirectory {
 			entry.names, entry.complete = map[string]fsapi.Ino{}, true
-		}
-	})
-}
-
-// fillListing caches the first entries of a directory. end means that there are no more.
-func (c *cache) fillListing(startSeq uint64, dir fsapi.Ino, list []fsapi.Dirent, end bool) {
-	names := make(map[string]fsapi.Ino, len(list))
-	for i := range list {
-		e := &list[i]
-		if e.Name == "." || e.Name == ".." {
-			continue
-		}
-		if names[e.Name] = e.Ino; e.Attr.Ino != 0 {
-			c.fill(startSeq, e.Ino, func(entry *cacheEntry) { entry.attr, entry.attrStale = e.Attr, false })
-		}
-	}
-	c.fill(startSeq, dir, func(entry *cacheEntry) {
-		if end && !c.listingsFiltered {
-			entry.names, entry.complete = names, true
-			return
-		}
-		for name, ino := range names {
-			entry.setName(name, ino)
 		}
 	})
 }

@@ -16,13 +16,15 @@ import (
 // cachedOpen is a read-only handle of a small file that is served from the cache, without a handle at the server. It is
 // promoted to a real handle when a call needs the server, or the file changes. So it never returns stale data, and
 // stays readable after an unlink.
+//
+// Under the directory lease it may also be opened without the content, which many programs never read: see openLeased.
 type cachedOpen struct {
 	fs           *FS
 	cred         *fsapi.Cred
 	flags        vfs.OpenFlags
 	openAttr     fsapi.Attr
 	opener       uint32      // see file.opener
-	data         []byte      // the whole content; immutable
+	data         []byte      // the whole content, or nil; immutable
 	stale        atomic.Bool // the file may have changed since
 	readReported atomic.Bool // message.NoticeRead was sent
 	closed       atomic.Bool
@@ -90,11 +92,53 @@ func promoteAll(ctx context.Context, list []*cachedOpen) {
 	}
 }
 
+// mayOpenLocally reports whether an open needs no check at the server.
+func mayOpenLocally(fs *FS, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) bool {
+	return flags&^(vfs.OpenNoAtime|vfs.OpenStable) == vfs.OpenRead && skipsPermissionCheck(c) && ino < fsapi.FirstVirtualIno && c.Client == 0 && !fs.nfsClients.excludeReaders(ino)
+}
+
+// openLeased opens a file of the directory lease for reading without a call, or returns nil. rsync opens each file only to
+// set its mode. No other client can remove the file, since the handle is promoted before the lease is released.
+func (d *dirLease) openLeased(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) *cachedOpen {
+	fs := d.fs
+	if flags&vfs.OpenStable != 0 || !mayOpenLocally(fs, c, ino, flags) || !d.underLease(ctx, func() bool { return d.predictLocked(ino) != nil }) {
+		return nil
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	n := d.predictLocked(ino)
+	if n == nil || !isSmall(&n.attr) {
+		return nil
+	}
+	g := &cachedOpen{fs: fs, cred: c, flags: flags, openAttr: n.attr, opener: vfs.CallerOf(ctx).Pid, opening: make(chan struct{}, 1)}
+	g.stale.Store(true)
+	fs.cachedOpens.add(g)
+	return g
+}
+
+// withoutData returns the handles of openLeased.
+func (co *cachedOpens) withoutData() (list []*cachedOpen) {
+	co.mu.Lock()
+	defer co.mu.Unlock()
+	for _, handles := range co.all {
+		for _, g := range handles {
+			if g.data == nil {
+				list = append(list, g)
+			}
+		}
+	}
+	return list
+}
+
 // openCached opens a small file from the cache, fetching its content if needed. It returns nil, nil if the file needs
 // an ordinary open.
 func openCached(ctx context.Context, fs *FS, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (*cachedOpen, error) {
-	if flags&^(vfs.OpenNoAtime|vfs.OpenStable) != vfs.OpenRead || !skipsPermissionCheck(c) || ino >= fsapi.FirstVirtualIno || c.Client != 0 || fs.nfsClients.excludeReaders(ino) {
+	if !mayOpenLocally(fs, c, ino, flags) {
 		return nil, nil //nolint:nilnil // as the comment says
+	}
+	if isMount(c) && fs.has(message.FeatureListings) {
+		fs.prefetcher.onOpen(c, ino)
+		fs.prefetcher.await(ctx, ino)
 	}
 	var a fsapi.Attr
 	var data []byte
@@ -109,30 +153,13 @@ func openCached(ctx context.Context, fs *FS, c *fsapi.Cred, ino fsapi.Ino, flags
 		}
 		return true
 	})
-	if !found || a.Type != fsapi.TypeRegular || a.Size > smallFileBytes {
+	if !found || !isSmall(&a) {
 		return nil, nil //nolint:nilnil // as above
 	}
 	if data == nil {
-		startSeq, wantLease := fs.cache.beginFill(ino)
-		if !wantLease {
-			return nil, nil //nolint:nilnil // as above
-		}
-		var m message.SmallFile
-		data = make([]byte, smallFileBytes)
-		n, err := fs.callInto(ctx, message.OpReadSmall, &message.ReadSmall{Cred: *c, Ino: ino, Flags: flags &^ vfs.OpenStable, MaxSize: smallFileBytes - 1}, &m, data)
-		if err != nil {
+		var err error
+		if a, data, err = fs.readSmall(ctx, &message.ReadSmall{Cred: *c, Ino: ino, Flags: flags &^ vfs.OpenStable, MaxSize: uint32(a.Size)}); data == nil {
 			return nil, err
-		}
-		if !m.HasData {
-			return nil, nil //nolint:nilnil // as above
-		}
-		a, data = m.Attr, append(make([]byte, 0, n), data[:n]...)
-		filled := false
-		fs.cache.fill(startSeq, ino, func(entry *cacheEntry) {
-			entry.attr, entry.attrStale, entry.data, entry.version, filled = a, false, data, a.ContentVersion(), true
-		})
-		if !filled {
-			return nil, nil //nolint:nilnil // it changes right now
 		}
 	}
 	g := &cachedOpen{fs: fs, cred: c, flags: flags, openAttr: a, opener: vfs.CallerOf(ctx).Pid, data: data, opening: make(chan struct{}, 1)}
@@ -144,6 +171,27 @@ func openCached(ctx context.Context, fs *FS, c *fsapi.Cred, ino fsapi.Ino, flags
 		g.stale.Store(true)
 	}
 	return g, nil
+}
+
+func isSmall(a *fsapi.Attr) bool { return a.Type == fsapi.TypeRegular && a.Size <= smallFileBytes }
+
+// readSmall fetches the content of a file into the cache. data is nil if the file has grown, or is being changed.
+func (fs *FS) readSmall(ctx context.Context, q *message.ReadSmall) (a fsapi.Attr, data []byte, err error) {
+	startSeq, wantLease := fs.cache.beginFill(q.Ino)
+	if !wantLease {
+		return a, nil, nil
+	}
+	var m message.SmallFile
+	buf := make([]byte, q.MaxSize+1)
+	n, err := fs.callInto(ctx, message.OpReadSmall, q, &m, buf)
+	if err != nil || !m.HasData {
+		return a, nil, err
+	}
+	fs.cache.fill(startSeq, q.Ino, func(entry *cacheEntry) {
+		a, data = m.Attr, buf[:n]
+		entry.attr, entry.attrStale, entry.data, entry.version = a, false, data, a.ContentVersion()
+	})
+	return a, data, nil
 }
 
 // hasData reports whether data is still the cached content of a file.
@@ -166,6 +214,9 @@ func (o *cachedOpen) promote(ctx context.Context) (vfs.File, error) {
 	}
 	if f, err := o.promoted(); f != nil || err != nil {
 		return f, err
+	}
+	if err := o.fs.dirLease.flushInode(ctx, o.openAttr.Ino); err != nil {
+		return nil, err
 	}
 	f, _, err := o.fs.openAtServer(ctx, o.cred, o.openAttr.Ino, o.flags&^vfs.OpenStable, firstRead{})
 	o.mu.Lock()
@@ -210,6 +261,12 @@ func (o *cachedOpen) ReadAt(ctx context.Context, p []byte, off int64) (int, erro
 	if off < 0 {
 		return 0, fsapi.Errorf(fsapi.Invalid, "offset %d is negative", off)
 	}
+	if f, _ := o.promoted(); o.data == nil && f == nil && o.fs.dirLease.flushInode(ctx, o.openAttr.Ino) == nil {
+		if g, _ := openCached(ctx, o.fs, o.cred, o.openAttr.Ino, o.flags); g != nil { // else promote reports the error
+			defer g.Close() //nolint:errcheck // it is open
+			return g.ReadAt(ctx, p, off)
+		}
+	}
 	if !o.isPointInTime() && !o.isCurrent(ctx) {
 		f, err := o.promote(ctx)
 		if err == nil {
@@ -226,17 +283,20 @@ func (o *cachedOpen) ReadAt(ctx context.Context, p []byte, off int64) (int, erro
 	return copy(p, o.data[min(off, int64(len(o.data))):]), nil
 }
 
-// isDeleted reports whether the file was deleted. o.data is then its final content.
+// isDeleted reports whether the file was deleted, and o.data is its final content.
 func (o *cachedOpen) isDeleted() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.deletedErr != nil
+	return o.deletedErr != nil && o.data != nil
 }
 
 // Attr implements vfs.File.
 func (o *cachedOpen) Attr(ctx context.Context) (fsapi.Attr, error) {
 	if o.isPointInTime() {
 		return o.openAttr, nil
+	}
+	if a, ok := o.fs.dirLease.attr(ctx, o.openAttr.Ino); ok && !o.closed.Load() {
+		return a, nil
 	}
 	if err := o.fs.dirLease.flushInode(ctx, o.openAttr.Ino); err != nil {
 		return fsapi.Attr{}, err

@@ -22,7 +22,7 @@ func (fs *FS) call(ctx context.Context, op uint16, q, a message.Message) error {
 
 // callInto is call for a reply with data. It returns the number of bytes put into into.
 func (fs *FS) callInto(ctx context.Context, op uint16, q, a message.Message, into []byte) (int, error) {
-	if !bypassesBacklog(op) {
+	if !bypassesBacklog(op) && !isPrefetch(q) {
 		if err := fs.dirLease.flushAll(ctx); err != nil {
 			return 0, err
 		}
@@ -49,6 +49,12 @@ func (fs *FS) callInto(ctx context.Context, op uint16, q, a message.Message, int
 		}
 		return n, fs.idMap.Load().decode(reply, a)
 	}
+}
+
+// isPrefetch reports whether a call only fills the cache, which is not asked about inodes with deferred changes.
+func isPrefetch(q message.Message) bool {
+	list, ok := q.(*message.ReadDir)
+	return ok && list.Prefetch
 }
 
 // contextError returns an error if ctx has ended. Such a call is not sent: its reply would race with the cancellation.

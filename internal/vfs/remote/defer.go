@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"math"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -13,9 +15,34 @@ import (
 
 // This file has the changes that are acknowledged locally under a directory lease. A change is deferred only if it must
 // succeed and its result is easy to predict. Otherwise the method returns false, and the caller sends it to the server.
-// Permissions need no check: the caller's kernel has checked them, or the caller is the superuser.
+// The caller's kernel has checked the permissions, or the caller is the superuser. That is not enough in the session of a user,
+// for whom the server checks them again: see leaseUser.
 
 const setID = fsapi.ModeSetuid | fsapi.ModeSetgid
+
+// leaseUser is the user of a confined session, with the ids that this machine shows.
+type leaseUser struct {
+	uid, gid uint32
+	isRoot   bool // on the server
+}
+
+// user returns nil if the server takes the caller's word for who they are.
+func (d *dirLease) user() *leaseUser {
+	w := d.fs.welcome.Load()
+	if w == nil || w.User == nil {
+		return nil
+	}
+	u := &leaseUser{w.User.Uid, w.User.Gid, w.User.Uid == 0}
+	if im := d.fs.idMap.Load(); im != nil {
+		u.uid, u.gid = im.uid(u.uid), im.gid(u.gid)
+	}
+	return u
+}
+
+// locksOut reports whether the mode of the user's own directory keeps them from changing its names. u may be nil.
+func (u *leaseUser) locksOut(a *fsapi.Attr) bool {
+	return u != nil && !u.isRoot && a.Mode&0o300 != 0o300
+}
 
 // lockForChange returns true with d.mu held if a change can be deferred. covered, called under d.mu, reports whether
 // the lease covers it. It waits for space in the backlog and, unless dir is 0, for inode numbers; covered must then
@@ -48,10 +75,15 @@ func (d *dirLease) newChangeLocked(kind message.DeferredKind, c *fsapi.Cred, ino
 	return &deferredChange{DeferredChange: message.DeferredChange{Kind: kind, Cred: *c, At: at, Ino: ino}, since: d.lastUsed}
 }
 
-// nameFreeLocked reports whether a leased directory can get a name. REQUIRES d.mu.
-func (d *dirLease) nameFreeLocked(dir fsapi.Ino, name string) bool {
+// entryLocked returns what has a name in a leased directory, or zero. ok is false if a change of that name cannot be deferred.
+// REQUIRES d.mu.
+func (d *dirLease) entryLocked(dir fsapi.Ino, name string) (e leasedName, ok bool) {
 	n := d.dirs[dir]
-	return n != nil && n.names[name].ino == 0 && validName(name)
+	if n == nil {
+		return e, false
+	}
+	e = n.names[name]
+	return e, !n.readOnly && !e.foreign && validName(name) && !strings.HasPrefix(name, vfs.S3Prefix)
 }
 
 // setNameLocked sets an entry of a leased directory, or removes it if to is zero. REQUIRES d.mu.
@@ -70,6 +102,7 @@ func (d *dirLease) setNameLocked(dir fsapi.Ino, name string, to leasedName, at t
 	d.names += len(n.names)
 	n.attr.Mtime, n.attr.Ctime = at, at
 	n.attr.Change++
+	d.noteChangeLocked(n)
 }
 
 // deferrable reports whether an inode can be made without the server, as far as that depends on the inode.
@@ -84,11 +117,14 @@ func deferrable(n *vfs.NewNode) bool {
 }
 
 // newAttr predicts the attributes of a new inode in a directory without a default ACL.
-func newAttr(c *message.DeferredChange, dir *fsapi.Attr) fsapi.Attr {
+func newAttr(c *message.DeferredChange, user *leaseUser, dir *fsapi.Attr) fsapi.Attr {
 	n := &c.Node
 	a := fsapi.Attr{
 		Ino: c.Ino, Type: n.Type, Mode: n.Mode & fsapi.ModeMask &^ (n.Umask & 0o777), Uid: c.Cred.Uid, Gid: c.Cred.Gid, Nlink: 1,
 		Atime: *cmp.Or(n.Atime, &c.At), Mtime: *cmp.Or(n.Mtime, &c.At), Ctime: c.At, Btime: c.At, Change: 1,
+	}
+	if user != nil {
+		a.Uid, a.Gid = user.uid, user.gid
 	}
 	if dir.Mode&fsapi.ModeSetgid != 0 {
 		a.Gid = dir.Gid
@@ -112,8 +148,12 @@ func clonePtr[T any](p *T) *T {
 
 // mknod creates an inode, and opens it unless flags are 0.
 func (d *dirLease) mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode, flags vfs.OpenFlags) (a fsapi.Attr, f *file, ok bool) {
-	if !deferrable(&n) || !d.lockForChange(ctx, c, dir, func() bool {
-		return d.nameFreeLocked(dir, name) && d.dirs[dir].depth < maxLeasedDepth && d.names < maxLeasedNames
+	if !deferrable(&n) {
+		return a, nil, false
+	}
+	if d.extendTo(ctx, c, dir); !d.lockForChange(ctx, c, dir, func() bool {
+		e, ok := d.entryLocked(dir, name)
+		return ok && e.ino == 0 && d.dirs[dir].grant.hasSpaceFor(c) && d.dirs[dir].depth < maxLeasedDepth && d.names < maxLeasedNames
 	}) {
 		return a, nil, false
 	}
@@ -122,13 +162,15 @@ func (d *dirLease) mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name
 	d.nextIno++
 	n.Atime, n.Mtime = clonePtr(n.Atime), clonePtr(n.Mtime)
 	ch.Dir, ch.Name, ch.Node, ch.Flags, ch.inoRange = dir, name, n, flags&^vfs.OpenTrunc, d.inoRange
-	a = newAttr(&ch.DeferredChange, &d.dirs[dir].attr)
+	parent, user := d.dirs[dir], d.user()
+	a = newAttr(&ch.DeferredChange, user, &parent.attr)
 	isDir := n.Type == fsapi.TypeDirectory
-	d.setNameLocked(dir, name, leasedName{a.Ino, isDir}, ch.At)
+	d.setNameLocked(dir, name, leasedName{ino: a.Ino, isDir: isDir}, ch.At)
 	if isDir {
-		d.addDirLocked(&a, message.DirName{Dir: dir, Name: name}, d.dirs[dir])
+		made := d.addDirLocked(&a, message.DirName{Dir: dir, Name: name}, parent.grant)
+		made.depth, made.readOnly = parent.depth+1, user.locksOut(&a)
 	} else {
-		d.files[a.Ino] = &leasedInode{attr: a}
+		d.files[a.Ino] = &leasedInode{attr: a, xattrs: noXattrs, grant: parent.grant}
 	}
 	if flags != 0 {
 		f = d.fs.addFile(d.fs.acquireInode(a.Ino), c, d.fs.newHandle(), flags, &message.Opened{Attr: a, NeedsReplay: true, NoXattrs: true})
@@ -214,15 +256,20 @@ func (d *dirLease) setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s 
 	if d.disabled() || s.Size != nil || s.Ctime != nil || *s == (vfs.SetAttr{}) || s.Mode != nil && *s.Mode&setID != 0 {
 		return fsapi.Attr{}, false
 	}
+	d.extendToInode(ctx, c, ino)
 	var dir fsapi.Ino // a directory that the server made may be the first to need its clock
 	if d.underLease(ctx, func() bool { return d.dirs[ino] != nil }) {
 		dir = ino
 	}
-	if !d.lockForChange(ctx, c, dir, func() bool { return d.files[ino] != nil || d.dirs[dir] != nil }) {
+	var n *leasedInode
+	if !d.lockForChange(ctx, c, dir, func() bool {
+		n = d.predictLocked(ino)
+		return n != nil && (n.names != nil) == (dir != 0) && d.maySetattr(n, s)
+	}) {
 		return fsapi.Attr{}, false
 	}
 	defer d.mu.Unlock()
-	a, ch := &d.inodeLocked(ino).attr, d.newChangeLocked(message.DeferSetattr, c, ino)
+	a, ch := &n.attr, d.newChangeLocked(message.DeferSetattr, c, ino)
 	set := vfs.SetAttr{Mode: clonePtr(s.Mode), Uid: clonePtr(s.Uid), Gid: clonePtr(s.Gid), Atime: clonePtr(s.Atime), Mtime: clonePtr(s.Mtime), Ctime: new(ch.At)}
 	if s.TouchAtime {
 		set.Atime = set.Ctime
@@ -246,21 +293,61 @@ func (d *dirLease) setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s 
 	} else {
 		a.Change++
 	}
+	if dir == 0 {
+		d.files[ino] = n
+	} else if s.Mode != nil {
+		n.readOnly = d.user().locksOut(a)
+	}
 	d.backlog.add(ch)
 	return *a, true
 }
 
+// maySetattr reports whether the server will change the attributes of n, and nothing else.
+func (d *dirLease) maySetattr(n *leasedInode, s *vfs.SetAttr) bool {
+	a, user := &n.attr, d.user()
+	chown := s.Uid != nil || s.Gid != nil
+	newOwner := *cmp.Or(s.Uid, &a.Uid) != a.Uid || *cmp.Or(s.Gid, &a.Gid) != a.Gid
+	switch {
+	case s.Mode != nil && slices.Contains(n.xattrs.Names, accessACL): // its mask follows
+	case chown && (slices.Contains(n.xattrs.Names, vfs.CapabilityXattr) || a.Type != fsapi.TypeDirectory && a.Mode&setID != 0): // they go
+	case newOwner && n.grant.OwnerQuotas:
+	case user != nil && (chown || !user.isRoot && a.Uid != user.uid):
+	case n.grant.top == a.Ino && d.fs.welcome.Load().Confined: // the server has checked the rights only below it
+	default:
+		return true
+	}
+	return false
+}
+
+// setModeByACL sets an access ACL that says no more than a mode, as cp -p and tar do for each file.
+func (d *dirLease) setModeByACL(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, value []byte) bool {
+	acl, err := vfs.ParseACL(value)
+	if err != nil || acl == nil {
+		return false
+	}
+	bits, minimal := acl.Mode()
+	a, ok := d.attr(ctx, ino)
+	if ok = ok && minimal && a.Type != fsapi.TypeSymlink; ok {
+		_, ok = d.setattr(ctx, c, ino, &vfs.SetAttr{Mode: new(a.Mode&^0o777 | bits)})
+	}
+	return ok
+}
+
 // remove removes the name of a file, or an empty directory.
 func (d *dirLease) remove(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, kind message.DeferredKind) bool {
+	d.extendTo(ctx, c, dir)
 	ino, ok := d.lookup(ctx, dir, name)
 	if !ok || ino == 0 {
 		return false
 	}
 	d.fs.cache.invalidate(ctx, ino, beforeUnlink)
 	isDir := kind == message.DeferRmdir
+	if isDir {
+		d.extendTo(ctx, c, ino)
+	}
 	if !d.lockForChange(ctx, c, dir, func() bool {
-		n := d.dirs[dir]
-		return n != nil && n.names[name] == leasedName{ino, isDir} && (!isDir || d.dirs[ino] != nil && len(d.dirs[ino].names) == 0)
+		e, ok := d.entryLocked(dir, name)
+		return ok && e.ino == ino && e.isDir == isDir && (!isDir || d.dirs[ino] != nil && len(d.dirs[ino].names) == 0)
 	}) {
 		return false
 	}
@@ -274,21 +361,40 @@ func (d *dirLease) remove(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, nam
 	return true
 }
 
-// rename moves a non-directory to an unused name. A rename that replaces a file is never deferred, because the source's
-// data must be durable first (D2).
+// rename moves a file, also over another. The server then stores the file's data before it moves the name (D2), and so does the spool.
 func (d *dirLease) rename(ctx context.Context, q *message.Rename) bool {
-	var moved leasedName
-	if q.Flags&^vfs.RenameNoReplace != 0 || !d.lockForChange(ctx, &q.Cred, q.ToDir, func() bool {
-		if moved = (leasedName{}); d.dirs[q.FromDir] != nil {
-			moved = d.dirs[q.FromDir].names[q.From]
+	fs := d.fs
+	source, _ := fs.cache.peekName(q.FromDir, q.From)
+	if a, _ := fs.cache.lastAttr(source); d.disabled() || q.Flags&^vfs.RenameNoReplace != 0 || a.Type == fsapi.TypeDirectory {
+		return false
+	}
+	if d.extendTo(ctx, &q.Cred, q.FromDir); q.ToDir != q.FromDir {
+		d.extendTo(ctx, &q.Cred, q.ToDir)
+	}
+	replaced, _ := d.lookup(ctx, q.ToDir, q.To)
+	if replaced != 0 {
+		if q.Flags != 0 || !fs.has(message.FeatureLeaseTerms) {
+			return false
 		}
-		return moved.ino != 0 && !moved.isDir && d.nameFreeLocked(q.ToDir, q.To)
+		fs.cache.invalidate(ctx, replaced, beforeUnlink)
+	}
+	var moved leasedName
+	if fs.mayLackWrites() || !d.lockForChange(ctx, &q.Cred, q.ToDir, func() (ok bool) {
+		if moved, ok = d.entryLocked(q.FromDir, q.From); !ok || moved.ino == 0 || moved.isDir || moved.ino == replaced {
+			return false
+		}
+		target, ok := d.entryLocked(q.ToDir, q.To)
+		return ok && target == leasedName{ino: replaced} && d.hasSameRules(d.dirs[q.FromDir].grant, d.dirs[q.ToDir].grant)
 	}) {
 		return false
 	}
 	defer d.mu.Unlock()
 	ch := d.newChangeLocked(message.DeferRename, &q.Cred, moved.ino)
 	ch.Dir, ch.Name, ch.ToDir, ch.To = q.FromDir, q.From, q.ToDir, q.To
+	if replaced != 0 {
+		ch.Kind, ch.Replaced = message.DeferReplace, replaced
+		delete(d.files, replaced)
+	}
 	d.setNameLocked(q.FromDir, q.From, leasedName{}, ch.At)
 	d.setNameLocked(q.ToDir, q.To, moved, ch.At)
 	if q.FromDir == q.ToDir {
@@ -300,4 +406,14 @@ func (d *dirLease) rename(ctx context.Context, q *message.Rename) bool {
 	}
 	d.backlog.add(ch)
 	return true
+}
+
+// hasSameRules reports whether no quota or share can refuse a move between two directories.
+func (d *dirLease) hasSameRules(from, to *dirGrant) bool {
+	return from.top == to.top || from.Quota == to.Quota && d.user() == nil
+}
+
+// AwaitNames returns when Watch has reported this FS's deferred changes of the names in a directory.
+func (fs *FS) AwaitNames(ctx context.Context, dir fsapi.Ino) error {
+	return fs.dirLease.flushInode(ctx, dir)
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,15 +15,20 @@ import (
 )
 
 // dir is an open directory. It reads entries in pages, and reuses the last page for at most pageAge.
+//
+// A mount lists from the cache or without a handle, and so opens a directory at the server only for other calls.
 type dir struct {
-	fs     *FS
-	ino    fsapi.Ino
-	handle uint64
-	token  []byte
-	closed atomic.Bool
+	fs       *FS
+	ino      fsapi.Ino
+	cred     *fsapi.Cred
+	openAttr fsapi.Attr // Ino is 0 unless the directory was opened without the server
+	handle   uint64
+	token    []byte // guarded by FS.mu
+	closed   atomic.Bool
 
-	mu   sync.Mutex
-	page page
+	mu       sync.Mutex
+	atServer bool // handle is open; guarded by mu
+	page     page // guarded by mu
 }
 
 var _ vfs.Dir = (*dir)(nil)
@@ -48,19 +54,125 @@ const (
 
 // OpenDir implements vfs.FS.
 func (fs *FS) OpenDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Dir, error) {
-	q := &message.Open{Cred: *c, Ino: ino, Handle: fs.newHandle()}
+	d := &dir{fs: fs, ino: ino, cred: c}
+	if !isMount(c) || ino >= fsapi.FirstVirtualIno || !fs.has(message.FeatureListings) || !fs.cache.enabled() {
+		if err := d.openAtServerLocked(ctx); err != nil {
+			return nil, err
+		}
+		return d, nil
+	}
+	fs.prefetcher.await(ctx, ino)
+	// Only the server knows what a user may list. A soft mount falls back to its disk only at the open.
+	if fs.o.Soft != 0 || fs.welcome.Load().Confined {
+		if _, err := d.fetch(ctx, 0, true, firstEntries, false); err != nil {
+			return nil, err
+		}
+	}
+	a, ok := fs.cache.lastAttr(ino)
+	if !ok {
+		var err error
+		if a, err = fs.Getattr(ctx, ino); err != nil {
+			return nil, err
+		}
+	}
+	if d.openAttr = a; a.Type != fsapi.TypeDirectory {
+		return nil, fsapi.Errorf(fsapi.NotDir, "inode %d is not a directory", ino)
+	}
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	fs.lazyDirs[d] = struct{}{}
+	return d, nil
+}
+
+// lastAttr returns the cached attributes of an inode, without checking the lease.
+func (c *cache) lastAttr(ino fsapi.Ino) (a fsapi.Attr, ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if entry := c.entries[ino]; entry != nil {
+		a = entry.attr
+	}
+	return a, a.Ino != 0
+}
+
+// removedDir returns the attributes of a directory that the server has deleted, if it is still open here.
+func (fs *FS) removedDir(ino fsapi.Ino) (a fsapi.Attr, ok bool) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	for d := range fs.lazyDirs {
+		if d.ino == ino {
+			a = d.openAttr
+			a.Nlink, a.Change = 0, math.MaxUint64
+			return a, true
+		}
+	}
+	return a, false
+}
+
+// isRemoved reports whether err says that a directory without a handle has been deleted. It is empty then.
+func (d *dir) isRemoved(err error) bool { return d.openAttr.Ino != 0 && errors.Is(err, fsapi.Stale) }
+
+// openAtServerLocked gives the directory a handle, once. REQUIRES d.mu, unless the caller has the only reference.
+func (d *dir) openAtServerLocked(ctx context.Context) error {
+	if d.atServer {
+		return nil
+	}
+	fs := d.fs
+	q := &message.Open{Cred: *d.cred, Ino: d.ino, Handle: fs.newHandle()}
 	var a message.Opened
-	d := &dir{fs: fs, ino: ino, handle: q.Handle}
 	_, err := fs.execute(ctx, &onceCall{op: message.OpOpenDir, req: q, reply: &a, onResolved: closeIfAbandoned(fs, q.Handle), onReply: func() {
 		fs.mu.Lock()
 		defer fs.mu.Unlock()
-		d.token = a.Token
+		d.handle, d.token = q.Handle, a.Token
 		fs.dirs[d.handle] = d
 	}})
-	if err != nil {
-		return nil, err
+	d.atServer = err == nil
+	return err
+}
+
+func (d *dir) openAtServer(ctx context.Context) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err := d.checkUsable(); err != nil {
+		return err
 	}
-	return d, nil
+	return d.openAtServerLocked(ctx)
+}
+
+// fetch returns the entries after cookie, from the cache or the server. read says that a program gets them. REQUIRES d.mu, as above.
+func (d *dir) fetch(ctx context.Context, cookie uint64, attrs bool, limit uint32, read bool) (page, error) {
+	fs := d.fs
+	q := &message.ReadDir{Cookie: cookie, Attrs: attrs, Limit: limit}
+	if (d.openAttr.Ino != 0 || !read) && fs.has(message.FeatureListings) {
+		if p, ok := fs.cachedPage(ctx, d.ino, cookie, attrs); ok {
+			if read && cookie == 0 {
+				d.reportRead(ctx)
+			}
+			return p, nil
+		}
+		q.Dir, q.Cred = d.ino, *d.cred
+		q.Cred.NoAtime = q.Cred.NoAtime || !read
+	} else if err := d.openAtServerLocked(ctx); err != nil {
+		return page{}, err
+	} else {
+		q.Handle = d.handle
+	}
+	m, err := fs.readDir(ctx, d.ino, q)
+	if err != nil {
+		return page{}, err
+	}
+	if read {
+		fs.cache.invalidate(ctx, d.ino, afterRead)
+	}
+	return page{m.List, attrs, m.End, fs.o.Clock.Now()}, nil
+}
+
+// reportRead has the server update the access time after a listing from the cache.
+func (d *dir) reportRead(ctx context.Context) {
+	fs := d.fs
+	if a, ok := fs.cache.lastAttr(d.ino); !d.cred.NoAtime && (!ok || !atimeIsCurrent(&a, fs.o.Clock.Now())) {
+		fs.notify(message.NoticeRead, &message.Inode{Ino: d.ino})
+		fs.cache.invalidate(ctx, d.ino, afterRead)
+	}
 }
 
 func (d *dir) checkUsable() error {
@@ -93,23 +205,19 @@ func (d *dir) Read(ctx context.Context, cookie uint64, attrs bool, fn func(fsapi
 	for limit := uint32(firstEntries); ; limit = min(4*limit, maxEntries) {
 		list, ok := d.page.entriesAfter(cookie, attrs, d.fs.o.Clock.Now())
 		if !ok {
-			var a message.Entries
-			startSeq, wantLease := d.fs.cache.beginFill(d.ino)
-			if wantLease = wantLease && cookie == 0; wantLease {
-				limit = max(limit, leasedEntries)
-			}
-			if err := d.fs.call(ctx, message.OpReadDir, &message.ReadDir{Handle: d.handle, Cookie: cookie, Attrs: attrs, Limit: limit, WantLease: wantLease}, &a); err != nil {
+			p, err := d.fetch(ctx, cookie, attrs, limit, true)
+			if d.isRemoved(err) {
+				return nil
+			} else if err != nil {
 				return err
 			}
-			if wantLease {
-				d.fs.cache.fillListing(startSeq, d.ino, a.List, a.End)
-			}
-			d.fs.cache.invalidate(ctx, d.ino, afterRead)
 			if cookie == 0 {
 				d.fs.dirLease.refreshAtime(ctx, d.ino)
 			}
-			d.page = page{a.List, attrs, a.End, d.fs.o.Clock.Now()}
-			list = a.List
+			if cookie == 0 && d.openAttr.Ino != 0 {
+				d.fs.prefetcher.onListed(d.cred, d.ino)
+			}
+			d.page, list = p, p.list
 		}
 		for _, e := range list {
 			if !fn(e) {
@@ -125,7 +233,9 @@ func (d *dir) Read(ctx context.Context, cookie uint64, attrs bool, fn func(fsapi
 
 // ReadNames implements vfs.Dir.
 func (d *dir) ReadNames(ctx context.Context, after, xattr string, fn func(e fsapi.Dirent, value []byte) bool) error {
-	if err := d.checkUsable(); err != nil {
+	if err := d.openAtServer(ctx); d.isRemoved(err) {
+		return nil
+	} else if err != nil {
 		return err
 	}
 	for limit := uint32(min(vfs.NamesWanted(ctx, firstEntries), maxEntries)); ; limit = min(max(4*limit, firstEntries), maxEntries) {
@@ -157,7 +267,12 @@ func (d *dir) Sync(ctx context.Context) error {
 		return err
 	}
 	d.fs.dirLease.releaseIfCovers(d.ino)
-	err := d.fs.callOnce(ctx, message.OpSyncDir, &message.Sync{Handle: d.handle}, &message.Empty{})
+	err := d.openAtServer(ctx)
+	if err == nil {
+		err = d.fs.callOnce(ctx, message.OpSyncDir, &message.Sync{Handle: d.handle}, &message.Empty{})
+	} else if d.isRemoved(err) {
+		err = nil
+	}
 	if err == nil {
 		err = d.fs.Unsaved.deliver(ctx, d.ino)
 	}
@@ -173,8 +288,11 @@ func (d *dir) Close() error {
 		return d.checkUsable()
 	}
 	d.fs.mu.Lock()
-	delete(d.fs.dirs, d.handle)
-	d.fs.mu.Unlock()
-	d.fs.closeHandle(d.handle)
+	defer d.fs.mu.Unlock()
+	delete(d.fs.lazyDirs, d)
+	if d.handle != 0 {
+		delete(d.fs.dirs, d.handle)
+		d.fs.closeLocked(d.handle, func() []uint64 { return nil })
+	}
 	return nil
 }

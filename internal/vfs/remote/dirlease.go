@@ -1,6 +1,7 @@
 package remote
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -8,11 +9,12 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/message"
 )
 
-// dirLease is the client side of a directory lease: exclusive use of directories that this FS created and no other
-// client has seen. The FS acknowledges changes in them locally (defer.go), and sends them in order (backlog.go). Three
+// dirLease is the client side of a directory lease: exclusive use of directories that this FS has created or asked
+// for (olddir.go). The FS acknowledges changes in them locally (defer.go), and sends them in order (backlog.go). Three
 // rules hide the delay:
 //
 //   - A call to the server waits for earlier deferred changes, unless it cannot depend on them: see bypassesBacklog.
@@ -28,11 +30,11 @@ type dirLease struct {
 	held, releasePending bool
 	generation           uint64        // counts releases; a grant requested in an earlier generation is void
 	lastUsed             time.Duration // by Options.SinceBoot
-	lowestIno            fsapi.Ino     // no inode of the lease has a lower number
+	lowestIno            fsapi.Ino     // no new inode of the lease has a lower number; 0: it has none
 
 	dirs       map[fsapi.Ino]*leasedInode
 	dirsByName map[message.DirName]fsapi.Ino
-	files      map[fsapi.Ino]*leasedInode // all other inodes that were made here, for as long as they have changes in the backlog
+	files      map[fsapi.Ino]*leasedInode // all other inodes, for as long as they have changes in the backlog
 	names      int                        // in dirs
 	direct     []*directChange            // under way
 
@@ -41,23 +43,43 @@ type dirLease struct {
 	fetching bool              // fetchInosLocked is running
 	clock    serverClock
 
+	old oldInodes
+
 	backlog backlog
 }
 
 // leasedInode is an inode as it will be once the server has applied the backlog.
 type leasedInode struct {
-	attr fsapi.Attr
+	attr   fsapi.Attr
+	xattrs *message.Xattrs // immutable
+	grant  *dirGrant       // of the directory, or of that in which the inode was found
 	// The fields below are for directories.
-	names map[string]leasedName // all
-	entry message.DirName
-	top   fsapi.Ino // the nearest directory at or above it that the server made
-	depth int       // below top
+	names   map[string]leasedName // all
+	entry   message.DirName
+	depth   int // below grant.top
+	changes int // of names, since it was leased
+	// readOnly says that the session's user may not change its names. The kernel does not stop the local superuser.
+	readOnly bool
+}
+
+// dirGrant is the server's answer for a directory, and holds for all that is created below it. It is immutable.
+type dirGrant struct {
+	vfs.LeaseTerms
+	top      fsapi.Ino // the directory
+	uid, gid uint32    // who asked
+}
+
+// hasSpaceFor reports whether space is reserved for what c creates.
+func (g *dirGrant) hasSpaceFor(c *fsapi.Cred) bool {
+	return !g.OwnerQuotas || c.Uid == g.uid && c.Gid == g.gid
 }
 
 // leasedName is an entry of a leased directory.
 type leasedName struct {
 	ino   fsapi.Ino
 	isDir bool
+	// foreign marks a file that is not under the lease, since it was in use. A subdirectory is under it if dirLease.dirs has it.
+	foreign bool
 }
 
 // Bounds of a lease.
@@ -93,7 +115,8 @@ func (d *dirLease) release(granted bool) {
 
 func (d *dirLease) releaseLocked() {
 	d.generation++
-	d.releasePending, d.inoRange, d.nextIno, d.names = d.held, nil, 0, 0
+	d.releasePending, d.inoRange, d.nextIno, d.lowestIno, d.names = d.held, nil, 0, 0, 0
+	d.old.leased = nil
 	d.dirs, d.dirsByName, d.files = map[fsapi.Ino]*leasedInode{}, map[message.DirName]fsapi.Ino{}, map[fsapi.Ino]*leasedInode{}
 	d.backlog.wake()
 }
@@ -106,19 +129,21 @@ func (d *dirLease) releaseIfCovers(ino fsapi.Ino) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.held && !d.releasePending && ino >= d.lowestIno {
+	d.old.misses = 0
+	if _, isOld := d.old.leased[ino]; isOld || d.lowestIno != 0 && ino >= d.lowestIno {
 		d.releaseLocked()
 	}
 }
 
-// addDirLocked takes an empty directory into the lease. parent is nil if the server has made it. REQUIRES d.mu.
-func (d *dirLease) addDirLocked(a *fsapi.Attr, at message.DirName, parent *leasedInode) {
-	dir := &leasedInode{attr: *a, names: map[string]leasedName{}, entry: at, top: a.Ino}
-	if parent != nil {
-		dir.top, dir.depth = parent.top, parent.depth+1
-	}
+// noteNewLocked follows the grant of new inode numbers from ino on. REQUIRES d.mu.
+func (d *dirLease) noteNewLocked(ino fsapi.Ino) { d.lowestIno = min(cmp.Or(d.lowestIno, ino), ino) }
+
+// addDirLocked takes a directory into the lease, without entries. REQUIRES d.mu.
+func (d *dirLease) addDirLocked(a *fsapi.Attr, at message.DirName, grant *dirGrant) *leasedInode {
+	dir := &leasedInode{attr: *a, xattrs: noXattrs, names: map[string]leasedName{}, entry: at, grant: grant}
 	d.dirs[a.Ino], d.dirsByName[at] = dir, a.Ino
 	d.names++
+	return dir
 }
 
 // dropDirLocked takes a directory out of the lease, if it is in it. REQUIRES d.mu.
@@ -163,6 +188,20 @@ func (d *dirLease) attr(ctx context.Context, ino fsapi.Ino) (a fsapi.Attr, ok bo
 	return a, ok
 }
 
+// xattrs returns the extended attributes of a leased inode, or nil.
+func (d *dirLease) xattrs(ctx context.Context, ino fsapi.Ino) (x *message.Xattrs) {
+	if !d.underLease(ctx, func() bool {
+		n := d.inodeLocked(ino)
+		if n != nil {
+			x = n.xattrs
+		}
+		return n != nil
+	}) {
+		return nil
+	}
+	return x
+}
+
 // lookup finds a name in a leased directory. ino is 0 if there is none.
 func (d *dirLease) lookup(ctx context.Context, dir fsapi.Ino, name string) (ino fsapi.Ino, ok bool) {
 	ok = d.underLease(ctx, func() bool {
@@ -183,7 +222,7 @@ func validName(name string) bool {
 func (d *dirLease) refreshAtime(ctx context.Context, ino fsapi.Ino) {
 	before, ok := d.attr(ctx, ino)
 	var a message.Attr
-	if !ok || d.fs.call(ctx, message.OpGetattr, &message.Inode{Ino: ino}, &a) != nil {
+	if !ok || atimeIsCurrent(&before, d.fs.o.Clock.Now()) || d.fs.call(ctx, message.OpGetattr, &message.Inode{Ino: ino}, &a) != nil {
 		return
 	}
 	d.mu.Lock()
@@ -198,7 +237,8 @@ type directChange struct {
 	inos    []fsapi.Ino
 	entries []message.DirName
 	all     bool // it may change anything
-	// The fields below are for a mkdir that requests the lease.
+	moves   bool // it may give a file a name in another directory
+	// The fields below are for a call that requests the lease.
 	wantsLease bool
 	generation uint64
 	concurrent []*directChange
@@ -212,13 +252,13 @@ func directChangeOf(q request) *directChange {
 	case *message.Named:
 		return &directChange{inos: []fsapi.Ino{q.Dir}, entries: []message.DirName{{Dir: q.Dir, Name: q.Name}}}
 	case *message.Link:
-		return &directChange{inos: []fsapi.Ino{q.Dir}}
+		return &directChange{inos: []fsapi.Ino{q.Dir}, moves: true}
 	case *message.Rename:
-		return &directChange{inos: []fsapi.Ino{q.FromDir, q.ToDir}, entries: []message.DirName{{Dir: q.FromDir, Name: q.From}, {Dir: q.ToDir, Name: q.To}}}
+		return &directChange{inos: []fsapi.Ino{q.FromDir, q.ToDir}, entries: []message.DirName{{Dir: q.FromDir, Name: q.From}, {Dir: q.ToDir, Name: q.To}}, moves: true}
 	case *message.Setattr:
 		return &directChange{inos: []fsapi.Ino{q.Ino}}
 	case *message.Xattr: // retention may forbid what the lease would allow
-		return &directChange{inos: []fsapi.Ino{q.Ino}, all: strings.HasPrefix(q.Name, "user.strake.")}
+		return &directChange{inos: []fsapi.Ino{q.Ino}, all: strings.HasPrefix(q.Name, "user.strake.") || strings.HasPrefix(q.Name, "trusted.strake.")}
 	case *message.Batch:
 		return &directChange{all: true}
 	}
@@ -241,6 +281,9 @@ func (d *dirLease) beginDirect(q request) *directChange {
 		d.releaseLocked()
 	}
 	clear(d.files) // it may change their link counts and times
+	if c.moves {
+		d.old.moves++
+	}
 	for _, ino := range c.inos {
 		d.dropDirLocked(ino)
 	}
@@ -248,7 +291,16 @@ func (d *dirLease) beginDirect(q request) *directChange {
 		d.dropDirLocked(d.dirsByName[at])
 	}
 	if m, ok := q.(*message.Make); ok && m.Node.Type == fsapi.TypeDirectory && m.Handle == 0 && skipsPermissionCheck(&m.Cred) && !d.releasePending {
-		m.WantDirLease, c.wantsLease, c.generation, c.concurrent = true, true, d.generation, slices.Clone(d.direct)
+		m.WantDirLease, c.wantsLease = true, true
+	}
+	d.registerLocked(c)
+	return c
+}
+
+// registerLocked adds a call to those under way, until endDirect. REQUIRES d.mu.
+func (d *dirLease) registerLocked(c *directChange) {
+	if c.wantsLease {
+		c.generation, c.concurrent = d.generation, slices.Clone(d.direct)
 	}
 	for _, other := range d.direct {
 		if other.wantsLease {
@@ -256,7 +308,13 @@ func (d *dirLease) beginDirect(q request) *directChange {
 		}
 	}
 	d.direct = append(d.direct, c)
-	return c
+}
+
+// overlapsWith reports whether a concurrent call may have changed a directory or its name. REQUIRES dirLease.mu.
+func (c *directChange) overlapsWith(dir fsapi.Ino, at message.DirName) bool {
+	return slices.ContainsFunc(c.concurrent, func(o *directChange) bool {
+		return o.all || slices.Contains(o.inos, dir) || slices.Contains(o.entries, at)
+	})
 }
 
 func (d *dirLease) endDirect(c *directChange) {
@@ -270,29 +328,30 @@ func (d *dirLease) endDirect(c *directChange) {
 }
 
 // onGranted adds the directory that the server created and leased for c, unless a concurrent call may have changed it.
-func (d *dirLease) onGranted(c *directChange, a *fsapi.Attr) {
+func (d *dirLease) onGranted(c *directChange, cred *fsapi.Cred, m *message.MknodReply) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !d.held || a.Ino < d.lowestIno {
-		d.lowestIno = a.Ino
+	if a := &m.Attr; d.acceptLocked(c) {
+		if d.noteNewLocked(a.Ino); !c.overlapsWith(a.Ino, c.entries[0]) {
+			d.addDirLocked(a, c.entries[0], &dirGrant{m.Terms, a.Ino, cred.Uid, cred.Gid})
+		}
 	}
+}
+
+// acceptLocked notes that the server may have granted a lease for c. It returns false if that was given up meanwhile. REQUIRES d.mu.
+func (d *dirLease) acceptLocked(c *directChange) bool {
 	d.held, d.lastUsed = true, d.fs.o.SinceBoot()
 	if c == nil || !c.wantsLease || c.generation != d.generation {
 		d.releaseLocked()
-		return
+		return false
 	}
 	d.backlog.wake() // to give it back when it is idle
-	at := c.entries[0]
-	if !slices.ContainsFunc(c.concurrent, func(o *directChange) bool {
-		return o.all || slices.Contains(o.inos, a.Ino) || slices.Contains(o.entries, at)
-	}) {
-		d.addDirLocked(a, at, nil)
-	}
+	return true
 }
 
 // fetchInosLocked asks for inode numbers for a leased directory. The lease is given up if there are none. REQUIRES d.mu, which is released meanwhile.
 func (d *dirLease) fetchInosLocked(ctx context.Context, dir fsapi.Ino) {
-	q := message.InoRequest{Dir: d.dirs[dir].top, Count: minInoGrant}
+	q := message.InoRequest{Dir: d.dirs[dir].grant.top, Count: minInoGrant}
 	if r := d.inoRange; r != nil && d.nextIno == r.End {
 		q.Count = uint32(min(4*(r.End-r.First), maxInoGrant))
 	}
@@ -310,6 +369,7 @@ func (d *dirLease) fetchInosLocked(ctx context.Context, dir fsapi.Ino) {
 		return
 	}
 	d.inoRange, d.nextIno = &a.Range, a.Range.First
+	d.noteNewLocked(d.nextIno)
 	d.clock.sample, d.clock.sentAt, d.clock.receivedAt = a.Now, sentAt, d.fs.o.SinceBoot()
 }
 

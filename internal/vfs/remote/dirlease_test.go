@@ -13,7 +13,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/door/session"
@@ -217,14 +216,14 @@ func TestNoLease(t *testing.T) {
 	acl := vfs.ACL{{Tag: vfs.ACLUserObj, Perm: 7}, {Tag: vfs.ACLGroupObj, Perm: 5}, {Tag: vfs.ACLOther}}
 	for name, prepare := range map[string]func(r *rig, dir fsapi.Ino) (vfs.FS, error){
 		"not asked for": func(r *rig, _ fsapi.Ino) (vfs.FS, error) { return r.client(nil), nil },
-		"quota": func(r *rig, dir fsapi.Ino) (vfs.FS, error) {
+		"quota nearly used": func(r *rig, dir fsapi.Ino) (vfs.FS, error) {
 			return r.client(leasing), r.local.SetQuota(r.Context(), root, dir, local.Quota{Inodes: 100})
 		},
-		"quota of the volume": func(r *rig, _ fsapi.Ino) (vfs.FS, error) {
-			return r.client(leasing), r.local.SetQuota(r.Context(), root, fsapi.RootIno, local.Quota{Bytes: 1 << 30})
+		"small quota of the volume": func(r *rig, _ fsapi.Ino) (vfs.FS, error) {
+			return r.client(leasing), r.local.SetQuota(r.Context(), root, fsapi.RootIno, local.Quota{Bytes: 1 << 20})
 		},
-		"quota of a user": func(r *rig, _ fsapi.Ino) (vfs.FS, error) {
-			return r.client(leasing), r.local.SetOwnerQuota(root, fsapi.Owner{ID: 7}, local.Quota{Inodes: 100})
+		"small quota of the user": func(r *rig, _ fsapi.Ino) (vfs.FS, error) {
+			return r.client(leasing), r.local.SetOwnerQuota(root, fsapi.Owner{ID: mounted.Uid}, local.Quota{Inodes: 100})
 		},
 		"retention": func(r *rig, dir fsapi.Ino) (vfs.FS, error) {
 			p := policy.Policy{Retention: policy.Retention{Mode: policy.Governance, Period: time.Hour, Grace: time.Hour}}
@@ -232,14 +231,6 @@ func TestNoLease(t *testing.T) {
 		},
 		"versioning":  xattr(vfs.BucketXattr, []byte(`{"versioning":"Enabled"}`)),
 		"default ACL": xattr("system.posix_acl_default", acl.Bytes()),
-		"confined": func(r *rig, dir fsapi.Ino) (vfs.FS, error) {
-			return r.client(func(o *remote.Options) {
-				leasing(o)
-				o.Dial = func(context.Context) (net.Conn, error) {
-					return r.dialAs(session.Client{Principal: &access.Principal{Credential: token("t", dir)}})
-				}
-			}), nil
-		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -249,6 +240,9 @@ func TestNoLease(t *testing.T) {
 				r.ok(err)
 				if a := r.unpack(fs, r.mkdir(fs, top, "d"), "f"); !r.stored(a.Ino) {
 					t.Error("the file was deferred")
+				}
+				if r.warmUp(fs, top) {
+					t.Error("the old directory was leased")
 				}
 			})
 		})

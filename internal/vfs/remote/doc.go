@@ -25,12 +25,13 @@
 //
 // # Caching
 //
-// Attributes, names and small files are cached under leases (cache). A small file is read without opening it at the server
-// (cachedOpen). With Options.DirLeases, changes in new directories are acknowledged locally and sent in batches (dirLease).
+// Attributes, names and small files are cached under leases (cache), and for a mount also listings and extended attributes. A
+// small file is read without opening it at the server (cachedOpen), and a walk is read ahead (prefetcher). With
+// Options.DirLeases, changes in directories that no other client uses are acknowledged locally and sent in batches (dirLease).
 //
 // # Lock order
 //
-// dirLease.mu is above all others. nfsClients.linking is above FS.mu, which is above inode.mu. nfsClients.mu, cache.mu,
+// dirLease.mu is above all others, and prefetcher.mu above cache.mu. nfsClients.linking is above FS.mu, which is above inode.mu. nfsClients.mu, cache.mu,
 // link.mu, cachedOpens.mu, replayBuffer.mu and abandonedCalls.mu are leaves. Only nfsClients.linking, cachedOpen.mu and
 // dir.mu are held during a call to the server.
 //

@@ -28,6 +28,7 @@ type file struct {
 	replayable bool // writes go into the replay buffer
 	noWait     bool // fsapi.Cred.NoWait of the opener
 	byNineP    bool // a 9P client has opened it
+	inBusyDir  bool // a mount has created it in a busyDir
 	closed     atomic.Bool
 	fatalErr   atomic.Pointer[error] // fails every use, for example after a lost lock; nil: usable
 	unreported atomic.Pointer[error] // a loss that the next Sync or Flush reports; nil: none
@@ -99,6 +100,9 @@ type firstRead struct {
 
 // openFile opens a file from the cache or at the server. n is the number of bytes read into first.
 func openFile(ctx context.Context, fs *FS, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, first firstRead) (f vfs.File, n int, err error) {
+	if g := fs.dirLease.openLeased(ctx, c, ino, flags); g != nil {
+		return g, 0, nil
+	}
 	if err := fs.dirLease.flushInode(ctx, ino); err != nil {
 		return nil, 0, err
 	}
@@ -198,6 +202,7 @@ func (fs *FS) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 		return fsapi.Attr{}, nil, err
 	}
 	if flags&vfs.OpenTrunc == 0 || !a.Existed {
+		f.inBusyDir = isMount(c) && !a.Existed && fs.cache.noteCreate(dir, a.Attr.Ctime)
 		f.noteOpener(ctx)
 		return a.Attr, f, nil
 	}
@@ -529,19 +534,28 @@ func (f *file) Close() error {
 	if locked {
 		return f.fs.Presence.releaseAtServer(f.fs.ctx, unlock)
 	}
-	f.fs.closeHandle(f.handle)
+	if f.inBusyDir {
+		f.fs.closeLate(f.handle)
+	} else {
+		f.fs.closeHandle(f.handle)
+	}
 	return nil
 }
 
 // closeHandle closes a handle without locks at the server, in the background.
 func (fs *FS) closeHandle(handle uint64) {
-	sent := make(chan struct{})
 	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	fs.closeLocked(handle, func() []uint64 { return nil })
+}
+
+// closeLocked is closeHandle. others may block, and returns further handles to close. REQUIRES fs.mu.
+func (fs *FS) closeLocked(handle uint64, others func() []uint64) {
+	sent := make(chan struct{})
 	fs.closing[handle] = sent
-	fs.mu.Unlock()
 	fs.running.Go(func() {
 		// It fails where the server has no such handle any more.
-		_ = fs.callOnce(fs.ctx, message.OpClose, &message.Range{Handle: handle}, &message.Empty{})
+		_ = fs.callOnce(fs.ctx, message.OpClose, &message.Range{Handle: handle, AlsoClose: others()}, &message.Empty{})
 		fs.mu.Lock()
 		delete(fs.closing, handle)
 		fs.mu.Unlock()
@@ -552,6 +566,7 @@ func (fs *FS) closeHandle(handle uint64) {
 // awaitCloses waits for background closes. Otherwise the server would keep an unlinked file as still open.
 func (fs *FS) awaitCloses(ctx context.Context) error {
 	fs.mu.Lock()
+	fs.hurryLateClosesLocked()
 	closing := slices.Collect(maps.Values(fs.closing))
 	fs.mu.Unlock()
 	for _, sent := range closing {

@@ -86,6 +86,9 @@ func TestLateReplayModel(t *testing.T) {
 				if is, line := got.step(), want.step(); is != line {
 					l.Fatalf("got  %s\nwant %s", is, line)
 				}
+				if seed%2 == 1 && fate.IntN(30) == 0 {
+					time.Sleep(3 * time.Second) // the next lease is on old directories
+				}
 			}
 			l.disconnect()
 			if fate.IntN(2) == 0 {

@@ -35,7 +35,7 @@ func (c *cache) invalidate(ctx context.Context, ino fsapi.Ino, event cacheEvent)
 	case c.leaseDuration == 0 || event == beforeUnlink:
 	case event == afterRead || event == afterCommit: // names and data stay
 		if entry != nil && (event == afterCommit || entry.attr.Ino != 0 && !atimeIsCurrent(&entry.attr, fs.o.Clock.Now())) {
-			c.logInvalidationLocked(ino, 0)
+			c.logInvalidationLocked(ino, leaseNames, 0)
 			entry.attrStale = true
 		}
 	case ino == everyInode:

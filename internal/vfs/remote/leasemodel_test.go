@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -29,6 +30,9 @@ type player struct {
 	dirs  []fsapi.Ino // the newest last
 	files []vfs.File  // open
 	tops  int
+	top   fsapi.Ino // in which it works; 0: the root
+	// member leaves out what the server refuses a user, and the model does not.
+	member bool
 }
 
 func shape(a fsapi.Attr, err error) string {
@@ -59,7 +63,7 @@ func (p *player) mkdir(dir fsapi.Ino, name string) string {
 func (p *player) step() string {
 	if len(p.dirs) == 0 || p.rand.IntN(40) == 0 {
 		p.tops++
-		return p.mkdir(fsapi.RootIno, fmt.Sprint("top", p.tops))
+		return p.mkdir(max(p.top, fsapi.RootIno), fmt.Sprint("top", p.tops))
 	}
 	if len(p.files) > 0 && p.rand.IntN(3) == 0 {
 		return p.useFile()
@@ -94,7 +98,7 @@ func (p *player) useFile() string {
 		return "write " + kindOf(err) + shape(f.Attr(p.ctx))
 	case n == 20:
 		return "truncate " + kindOf(f.Truncate(p.ctx, int64(p.rand.IntN(30))))
-	case n == 21:
+	case n < 24:
 		buf := make([]byte, 100)
 		n, err := f.ReadAt(p.ctx, buf, 0)
 		return fmt.Sprintf("read %q %s", buf[:n], kindOf(err))
@@ -114,10 +118,18 @@ func (p *player) change(dir fsapi.Ino, name string, a *fsapi.Attr) string {
 		return "rename " + fmt.Sprint(p.fs.Rename(p.ctx, mounted, dir, name, toDir, to, 0) == nil)
 	case n == 13:
 		return "link " + fmt.Sprint(failure(p.fs.Link(p.ctx, mounted, a.Ino, toDir, to)) == nil)
+	case n < 21 && p.member && a.Type != fsapi.TypeSymlink:
+		return "chmod " + shape(p.fs.Setattr(p.ctx, mounted, a.Ino, vfs.SetAttr{Mode: new(p.rand.Uint32N(0o100) | 0o700)}))
 	case n < 18 && a.Type != fsapi.TypeSymlink:
 		return "chmod " + shape(p.fs.Setattr(p.ctx, mounted, a.Ino, vfs.SetAttr{Mode: new(p.rand.Uint32N(0o1000) | p.rand.Uint32N(8)/7*fsapi.ModeSetgid)}))
-	case n < 21:
+	case n < 21 && !p.member:
 		return "chown " + shape(p.fs.Setattr(p.ctx, mounted, a.Ino, vfs.SetAttr{Uid: new(p.rand.Uint32N(5)), Gid: new(p.rand.Uint32N(5))}))
+	case n >= 28 && a.Type == fsapi.TypeRegular:
+		f, err := p.fs.Open(p.ctx, mounted, a.Ino, vfs.OpenRead)
+		if err == nil {
+			p.files = append(p.files, f)
+		}
+		return "open " + kindOf(err)
 	case n < 25:
 		return "utimes " + shape(p.fs.Setattr(p.ctx, mounted, a.Ino, vfs.SetAttr{Mtime: new(time.Unix(1e8, 0)), TouchAtime: true}))
 	}
@@ -145,18 +157,34 @@ func (r *rig) tree(fs vfs.FS, dir fsapi.Ino, path string) (lines []string) {
 	return lines
 }
 
+// listed describes a directory as a kernel lists it.
+func (r *rig) listed(fs vfs.FS, dir fsapi.Ino) (lines []string) {
+	for _, e := range r.list(fs, dir) {
+		lines = append(lines, e.Name+": "+shape(e.Attr, nil))
+	}
+	slices.Sort(lines)
+	return lines
+}
+
 // TestLeasedModel compares a client with the model, while others look, connections break and the server restarts.
 func TestLeasedModel(t *testing.T) {
 	harness.Slow(t)
-	for seed := range uint64(30) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+	seeds := uint64(40)
+	if os.Getenv("STRAKE_NIGHTLY") != "" {
+		seeds = 1000
+	}
+	for seed := range seeds {
+		who := []string{"anybody", "under quotas", "confined token", "member"}[seed%4]
+		t.Run(fmt.Sprint(seed, " ", who), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r, ctx, fate := newRig(t), t.Context(), rand.New(rand.NewPCG(seed, 1))
-				fs, other := r.client(leasing), r.client(nil)
-				got := &player{ctx: ctx, fs: fs, rand: rand.New(rand.NewPCG(seed, 2))}
-				want := &player{ctx: ctx, fs: model.New(model.Options{}), rand: rand.New(rand.NewPCG(seed, 2))}
+				r, ctx, fate := newFamily(t), t.Context(), rand.New(rand.NewPCG(seed, 1))
+				fs, top := r.mountFor(who)
+				other, _ := r.mountFor(who)
+				r.ok(r.local.Unlink(ctx, fsapi.Root, top, "a"))
+				got := &player{ctx: ctx, fs: fs, rand: rand.New(rand.NewPCG(seed, 2)), top: top, member: who == "member"}
+				want := &player{ctx: ctx, fs: model.New(model.Options{}), rand: rand.New(rand.NewPCG(seed, 2)), member: got.member}
 				compare := func(by vfs.FS) {
-					if d := cmp.Diff(r.tree(want.fs, fsapi.RootIno, "/"), r.tree(by, fsapi.RootIno, "/")); d != "" {
+					if d := cmp.Diff(r.tree(want.fs, fsapi.RootIno, "/"), r.tree(by, top, "/")); d != "" {
 						t.Fatalf("the tree differs (-model +volume):\n%s", d)
 					}
 				}
@@ -177,6 +205,15 @@ func TestLeasedModel(t *testing.T) {
 					case n == 3:
 						compare(other)
 						time.Sleep(time.Minute) // for the next lease
+					case n < 10:
+						time.Sleep(3 * time.Second) // the next lease is on old directories
+					case n < 14:
+						dir := len(got.dirs) - 1
+						if a, err := want.fs.Getattr(ctx, want.dirs[dir]); err == nil && a.Nlink > 0 {
+							if d := cmp.Diff(r.listed(want.fs, want.dirs[dir]), r.listed([]vfs.FS{fs, other}[n%2], got.dirs[dir])); d != "" {
+								t.Fatalf("a listing differs (-model +mount):\n%s", d)
+							}
+						}
 					case n < 60:
 						time.Sleep(7 * time.Millisecond)
 					}
@@ -184,7 +221,10 @@ func TestLeasedModel(t *testing.T) {
 				r.crash()
 				r.start()
 				r.ok(r.server.AwaitGrace(ctx, r.vol.ID))
-				compare(r.local)
+				if !got.member { // the server shows other ids
+					compare(r.local)
+				}
+				compare(other)
 				compare(fs)
 			})
 		})

@@ -297,7 +297,7 @@ func (fs *FS) handshake(ctx context.Context, l *link) (w message.Welcome, first 
 	hello := message.Hello{
 		Session: fs.session, Volume: fs.o.Volume, VolumeID: fs.volumeID, VolumeCreated: fs.volumeCreated, Host: fs.o.Host, Dir: fs.o.Dir, Version: fs.o.Version, QuietDoor: fs.o.QuietDoor, AckedLoss: fs.ackedLoss,
 		RevocableLocks: true, WantsCacheLeases: true, CanResend: true, CanFollowMove: true, RightsPreserved: true, HasRoamingClients: fs.hasRoamingClients.Load(), SelectiveNotices: fs.o.SelectiveNotices,
-		CanWriteBack: fs.o.WriteBack != nil, Node: fs.o.Node,
+		CanWriteBack: fs.o.WriteBack != nil, Node: fs.o.Node, Features: message.AllFeatures,
 	}
 	fs.mu.Unlock()
 	if first = hello.Session == 0; first || fs.Succession().Pending() {
@@ -314,6 +314,7 @@ func (fs *FS) handshake(ctx context.Context, l *link) (w message.Welcome, first 
 	if w.User != nil && fs.o.LocalUser != nil {
 		fs.idMap.Store(&idMap{w.User, *fs.o.LocalUser})
 	}
+	fs.welcome.Store(new(w))
 	fs.cache.reset(time.Duration(w.LeaseMillis)*time.Millisecond, w.Confined)
 	if w.Session != hello.Session {
 		hello.AckedLoss = 0

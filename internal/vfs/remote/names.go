@@ -29,12 +29,12 @@ func (fs *FS) LookupXattrs(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, na
 			return a, x, nil
 		}
 	}
-	deferred, lowest := fs.dirLease.pending()
+	deferred := fs.dirLease.pending()
 	if err := fs.dirLease.flushInode(ctx, dir); err != nil {
 		return a, x, err
 	}
 	a, x, err = lookupStored(ctx, fs, c, dir, name, xattrs)
-	if err == nil && deferred > 0 && a.Ino >= lowest { // the inode may have changes that its directory knows nothing of
+	if err == nil && deferred > 0 { // the inode may have changes that its directory knows nothing of
 		if now, err := fs.Getattr(ctx, a.Ino); err == nil {
 			a = now
 		}
@@ -54,6 +54,10 @@ func lookupStored(ctx context.Context, fs *FS, c *fsapi.Cred, dir fsapi.Ino, nam
 		}
 		return s.Attr, s.Xattrs, nil
 	}
+	prefetches := isMount(c) && fs.has(message.FeatureListings)
+	if prefetches {
+		fs.prefetcher.await(ctx, dir)
+	}
 	if skipsPermissionCheck(c) {
 		if a, err, ok := fs.cache.lookup(ctx, dir, name); ok && vfs.Cacheable(c, name, &a, err) {
 			return a, vfs.Xattrs{}, err
@@ -72,6 +76,9 @@ func lookupStored(ctx context.Context, fs *FS, c *fsapi.Cred, dir fsapi.Ino, nam
 	}
 	if wantLease {
 		fs.cache.fillLookup(startSeq, dir, name, &a.Attr, err)
+	}
+	if wantLease && prefetches && err == nil {
+		fs.prefetcher.onLookup(c, dir)
 	}
 	return a.Attr, vfs.Xattrs{Ino: a.Attr.Ino, Names: xattrs, Values: a.XattrValues}, err
 }
@@ -102,11 +109,27 @@ func (fs *FS) Getattr(ctx context.Context, ino fsapi.Ino) (fsapi.Attr, error) {
 	if a, ok := fs.cache.attr(ctx, ino); ok {
 		return a, nil
 	}
+	recent, ok, busy := fs.cache.busyAttr(ctx, ino)
+	if ok {
+		return recent, nil
+	}
 	var a message.Attr
 	startSeq, wantLease := fs.cache.beginFill(ino)
-	err := fs.call(ctx, message.OpGetattr, &message.Inode{Ino: ino, WantLease: wantLease}, &a)
-	if wantLease && err == nil {
+	if busy && !wantLease {
+		startSeq, busy = fs.cache.beginFillOf(leasePermissions, ino)
+	}
+	sentAt := fs.o.SinceBoot()
+	err := fs.call(ctx, message.OpGetattr, &message.Inode{Ino: ino, WantLease: wantLease, WantPermissionLease: busy}, &a)
+	switch {
+	case errors.Is(err, fsapi.Stale):
+		if removed, ok := fs.removedDir(ino); ok {
+			return removed, nil
+		}
+	case err != nil:
+	case wantLease:
 		fs.cache.fill(startSeq, ino, func(k *cacheEntry) { k.attr, k.attrStale = a.Attr, false })
+	case busy:
+		fs.cache.fillBusy(startSeq, sentAt, &a.Attr)
 	}
 	return a.Attr, err
 }
@@ -205,7 +228,7 @@ func (fs *FS) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name stri
 	o := &onceCall{op: message.OpMknod, req: &message.Make{Cred: *c, Dir: dir, Name: name, Node: n, WantLease: wantLease, Request: request}, reply: &a}
 	o.onReply = func() {
 		if a.Leased {
-			fs.dirLease.onGranted(o.direct, &a.Attr)
+			fs.dirLease.onGranted(o.direct, c, &a)
 		}
 	}
 	o.onLateReply = func() {
@@ -273,10 +296,15 @@ func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from
 	return err
 }
 
+// mayLackWrites reports whether any file has writes that are undelivered or lost.
+func (fs *FS) mayLackWrites() bool {
+	pending := fs.Unsaved.spooled() && fs.o.Spool.Pending() // first: the spool records a loss before it lets go
+	return pending || fs.Losses.anyDamaged()
+}
+
 // checkRename applies checkWhole to the files that a rename moves.
 func (fs *FS) checkRename(ctx context.Context, q *message.Rename) error {
-	pending := fs.Unsaved.spooled() && fs.o.Spool.Pending() // first: the spool records a loss before it lets go
-	if !pending && !fs.Losses.anyDamaged() {
+	if !fs.mayLackWrites() {
 		return nil
 	}
 	moved := []vfs.HardLink{{Dir: q.FromDir, Name: q.From}}
@@ -295,53 +323,6 @@ func (fs *FS) checkRename(ctx context.Context, q *message.Rename) error {
 		}
 	}
 	return nil
-}
-
-// Getxattr implements vfs.FS.
-func (fs *FS) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) ([]byte, error) {
-	if name == vfs.CapabilityXattr && hasNoXattrs(fs, ino) { // the kernel asks before each write
-		return nil, fsapi.Errorf(fsapi.NoAttr, "inode %d has no %s", ino, name)
-	}
-	if name == vfs.CapabilityXattr || name == accessACL || name == defaultACL {
-		if _, ok := fs.dirLease.attr(ctx, ino); ok { // a leased inode has no extended attributes
-			return nil, fsapi.Errorf(fsapi.NoAttr, "inode %d has no %s", ino, name)
-		}
-	}
-	if err := fs.dirLease.flushInode(ctx, ino); err != nil {
-		return nil, err
-	}
-	a := message.Octets{}
-	if err := fs.call(ctx, message.OpGetxattr, &message.Xattr{Cred: *c, Ino: ino, Name: name}, &a); err != nil {
-		return nil, err
-	}
-	if a.Value == nil {
-		a.Value = []byte{}
-	}
-	return fs.idMap.Load().mapACL(name, a.Value, false), nil
-}
-
-// Setxattr implements vfs.FS.
-func (fs *FS) Setxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string, value []byte, flags vfs.XattrFlags) error {
-	i := fs.acquireInode(ino)
-	defer i.release()
-	defer i.setNoXattrs(false)
-	fs.cache.invalidate(ctx, ino, beforeChange)
-	defer fs.cache.invalidate(ctx, ino, afterChange)
-	return fs.callOnce(ctx, message.OpSetxattr, &message.Xattr{Cred: *c, Ino: ino, Name: name, Value: fs.idMap.Load().mapACL(name, value, true), Flags: flags, Request: message.EncodeRequestID(c.Call.Request)}, &message.Empty{})
-}
-
-// Listxattr implements vfs.FS.
-func (fs *FS) Listxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) ([]string, error) {
-	var a message.Texts
-	err := fs.call(ctx, message.OpListxattr, &message.Xattr{Cred: *c, Ino: ino}, &a)
-	return a.List, err
-}
-
-// Removexattr implements vfs.FS.
-func (fs *FS) Removexattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) error {
-	fs.cache.invalidate(ctx, ino, beforeChange)
-	defer fs.cache.invalidate(ctx, ino, afterChange)
-	return fs.callOnce(ctx, message.OpRemovexattr, &message.Xattr{Cred: *c, Ino: ino, Name: name, Request: message.EncodeRequestID(c.Call.Request)}, &message.Empty{})
 }
 
 // Statfs implements vfs.FS.

@@ -37,7 +37,7 @@ type Options struct {
 	SelectiveNotices bool
 	// LocalUser is shown as the owner of the user's files, where the session is a user's; nil: ids are those of the server.
 	LocalUser *LocalUser
-	// DirLeases lets the FS acknowledge changes in its new directories before the server has them. They are durable only after a
+	// DirLeases lets the FS acknowledge changes in the directories that it has to itself before the server has them. They are durable only after a
 	// sync, and Watch reports them late. It is for mounts: other doors promise that names are durable when they reply.
 	DirLeases bool
 	// ReplayBudget bounds the replay buffers of several FS together; nil: no shared limit.
@@ -136,12 +136,16 @@ type FS struct {
 	files          map[uint64]*file
 	dirs           map[uint64]*dir
 	closing        map[uint64]chan struct{} // handles whose close is under way, each closed after it; guarded by mu
+	lateCloses     *lateCloses              // nil: none; guarded by mu
+	lazyDirs       map[*dir]struct{}        // open without a handle at the server; guarded by mu
 	inodes         map[fsapi.Ino]*inode     // those that are open, locked, or have uncommitted writes; guarded by mu
 	maxWriteNumber uint64                   // bounds the write numbers of forgotten inodes; guarded by mu
 
 	replay            replayBuffer
 	cache             cache
+	prefetcher        prefetcher
 	dirLease          dirLease
+	welcome           atomic.Pointer[message.Welcome] // of the newest connection; nil: there was none
 	lockHolders       lockHolders
 	nfsClients        nfsClients
 	lossReports       lossReports
@@ -168,13 +172,13 @@ func newFS(o Options) *FS {
 		o.ServersChanged = func() {}
 	}
 	o.MemoryScale = min(cmp.Or(o.MemoryScale, 1), 1)
-	fs := &FS{o: o, volume: o.Volume, files: map[uint64]*file{}, dirs: map[uint64]*dir{}, closing: map[uint64]chan struct{}{}, inodes: map[fsapi.Ino]*inode{}}
+	fs := &FS{o: o, volume: o.Volume, files: map[uint64]*file{}, dirs: map[uint64]*dir{}, lazyDirs: map[*dir]struct{}{}, closing: map[uint64]chan struct{}{}, inodes: map[fsapi.Ino]*inode{}}
 	fs.ctx, fs.cancel = context.WithCancel(context.Background())
 	fs.Presence.fs, fs.Presence.away, fs.Unsaved.fs = fs, make(chan struct{}), fs
 	fs.replay.init(fs)
 	fs.cache.init(fs)
 	fs.dirLease.init(fs)
-	fs.Losses.fs = fs
+	fs.Losses.fs, fs.prefetcher.fs = fs, fs
 	fs.lockHolders.reset()
 	return fs
 }
@@ -196,6 +200,12 @@ func (fs *FS) start(ctx context.Context) (*FS, error) {
 		fs.running.Go(fs.dirLease.run)
 	}
 	return fs, nil
+}
+
+// has reports whether the server had a feature at the last connection.
+func (fs *FS) has(f message.Features) bool {
+	w := fs.welcome.Load()
+	return w != nil && w.Features&f != 0
 }
 
 // Volume is the name of the volume; Options.Volume before the first connection.
@@ -230,14 +240,14 @@ func (fs *FS) Close(ctx context.Context) error {
 // Idle reports whether the FS has no handles, locks, NFSv4 clients or uncommitted changes, so that it can be closed
 // without loss or delay.
 func (fs *FS) Idle() bool {
-	unknown, _ := fs.dirLease.pending()
+	unknown := fs.dirLease.pending()
 	unknown += fs.abandoned.count() + int(fs.nfsClients.count.Load()) + len(fs.lossReports.pending()) + int(fs.lossReports.copying.Load())
 	fs.cachedOpens.mu.Lock()
 	small := len(fs.cachedOpens.all)
 	fs.cachedOpens.mu.Unlock()
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	return unknown+small+len(fs.files)+len(fs.dirs)+len(fs.closing)+len(fs.inodes) == 0
+	return unknown+small+len(fs.files)+len(fs.dirs)+len(fs.lazyDirs)+len(fs.closing)+len(fs.inodes) == 0
 }
 
 // Watch implements vfs.FS. fn gets a change that this FS made before that call returns, unless it changed file data or

@@ -78,7 +78,7 @@ func (s *Unsaved) listLocked(inodes []*inode, withBacklog bool) (list []UnsavedI
 	if withBacklog {
 		backlog = s.fs.dirLease.backlog.list
 	}
-	for _, ch := range backlog {
+	add := func(ch *deferredChange) {
 		if all[ch.Ino] == nil {
 			all[ch.Ino] = &UnsavedInode{Ino: ch.Ino}
 			if i := findInode(s.fs, ch.Ino); i != nil {
@@ -87,6 +87,11 @@ func (s *Unsaved) listLocked(inodes []*inode, withBacklog bool) (list []UnsavedI
 			all[ch.Ino].Cred = ch.Cred
 		}
 		all[ch.Ino].addDeferred(ch)
+	}
+	for _, ch := range backlog {
+		if add(ch); ch.Replaced != 0 {
+			add(&deferredChange{DeferredChange: message.DeferredChange{Kind: message.DeferUnlink, Cred: ch.Cred, Ino: ch.Replaced, Dir: ch.ToDir, Name: ch.To}})
+		}
 		for _, dir := range [...]fsapi.Ino{ch.Dir, ch.ToDir} {
 			if u := all[dir]; u != nil {
 				u.Set.Mtime = &ch.At
@@ -125,7 +130,7 @@ func (u *UnsavedInode) addDeferred(ch *deferredChange) {
 	switch ch.Kind {
 	case message.DeferMake:
 		u.Made, u.Btime = &ch.Node, ch.At
-	case message.DeferRename:
+	case message.DeferRename, message.DeferReplace:
 		u.Names = append(u.Names, vfs.HardLink{Dir: ch.ToDir, Name: ch.To})
 	case message.DeferUnlink, message.DeferRmdir:
 		u.Removed = true

@@ -36,6 +36,18 @@ func (l *Leader) BeginRequest() (confirm func(ctx context.Context) error) {
 	return func(ctx context.Context) error { return l.confirm(ctx, since) }
 }
 
+// BeginRead is BeginRequest for a request that waits by itself for the batches that it depends on. Its function blocks only until
+// a majority has confirmed that this node leads.
+func (l *Leader) BeginRead() (confirm func(ctx context.Context) error) {
+	since := kv.Seq(l.term.applied.Load())
+	return func(ctx context.Context) error {
+		if err := l.term.failure(); err != nil || l.DurableSeq() > since || l.ackedByMajority(ctx) {
+			return err
+		}
+		return l.term.awaitQuorum(ctx, l.node.inbox.requestReadIndex(l.term))
+	}
+}
+
 // Confirm is BeginRequest followed immediately by its confirm function.
 func (l *Leader) Confirm(ctx context.Context) error { return l.BeginRequest()(ctx) }
 
