@@ -1,7 +1,6 @@
 package frame
 
 import (
-	"math"
 	"sync"
 
 	"github.com/klauspost/compress/s2"
@@ -33,12 +32,6 @@ func (c Codec) String() string {
 	return "unknown"
 }
 
-// Before a large chunk is compressed, probes samples of probeSize bytes are tried.
-const (
-	probeSize = 4 << 10
-	probes    = 3
-)
-
 // zstdWindow is how far back a match may lie, in bytes: twice the largest chunk of the default policy. Each worker holds
 // that much for each level.
 const zstdWindow = 2 << 20
@@ -68,6 +61,8 @@ func (c *Codecs) Close() { c.dec.Close() }
 type Compressor struct {
 	// Blocks cannot refer to each other, which costs 2 to 9 % of space. A stronger encoder makes up for that.
 	undivided, divided encoder
+	// exhaustive is set for an explicit zstd level: samples alone never rule a chunk out.
+	exhaustive bool
 }
 
 // encoder is a codec at one level.
@@ -101,9 +96,9 @@ func (c *Codecs) Compressor(p policy.Compression, cold bool) (*Compressor, error
 	case name == "none":
 		return &Compressor{}, nil
 	case name == "s2":
-		return &Compressor{encoder{CodecS2, s2.Encode}, encoder{CodecS2, s2.EncodeBetter}}, nil
+		return &Compressor{undivided: encoder{CodecS2, s2.Encode}, divided: encoder{CodecS2, s2.EncodeBetter}}, nil
 	case name == "auto" && !cold:
-		return &Compressor{encoder{CodecS2, s2.Encode}, encoder{CodecMinLZ, encodeMinLZ}}, nil
+		return &Compressor{undivided: encoder{CodecS2, s2.Encode}, divided: encoder{CodecMinLZ, encodeMinLZ}}, nil
 	case name == "auto":
 		level = 3
 	}
@@ -115,7 +110,7 @@ func (c *Codecs) Compressor(p policy.Compression, cold bool) (*Compressor, error
 	if err != nil {
 		return nil, err
 	}
-	return &Compressor{undivided, divided}, nil
+	return &Compressor{undivided: undivided, divided: divided, exhaustive: name != "auto"}, nil
 }
 
 // zstdEncoder returns the shared encoder for a level. The library's slowest speed has been reported to corrupt data, so
@@ -128,7 +123,8 @@ func (c *Codecs) zstdEncoder(level zstd.EncoderLevel) (encoder, error) {
 		return e, nil
 	}
 	e, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(l), zstd.WithEncoderConcurrency(c.conc),
-		zstd.WithEncoderCRC(false), zstd.WithSingleSegment(true), zstd.WithLowerEncoderMem(true), zstd.WithWindowSize(zstdWindow))
+		zstd.WithEncoderCRC(false), zstd.WithSingleSegment(true), zstd.WithLowerEncoderMem(true), zstd.WithWindowSize(zstdWindow),
+		zstd.WithAllLitEntropyCompression(true)) // or the fast levels would skip data without repetitions, such as base64
 	if err != nil {
 		return encoder{}, fsapi.Wrap(fsapi.Invalid, err, "make a zstd encoder")
 	}
@@ -145,72 +141,35 @@ func (c *Compressor) Bound(n int) int {
 }
 
 // Compress compresses src using scratch, of Bound(len(src)) bytes. Where that saves too little (1/32), the body's data
-// is src itself and its codec CodecNone. Data that cannot be compressed costs a few samples only. If divide is set, a
-// chunk of more than MaxBlock bytes is divided into blocks.
+// is src itself and its codec CodecNone. Data that cannot be compressed costs a few samples only, or one pass at an
+// explicit zstd level. If divide is set, a chunk of more than MaxBlock bytes is divided into blocks.
 func (c *Compressor) Compress(scratch, src []byte, divide bool) Body {
 	plain := Body{Data: src}
 	if divide && len(src) > MaxBlock {
 		plain.blocks = pagesOf(len(src))
 	}
-	if c.undivided.codec == CodecNone || len(src) < 32 || !c.looksCompressible(scratch, src) {
+	if c.undivided.codec == CodecNone || len(src) < 32 {
+		return plain
+	}
+	likely := c.looksCompressible(scratch, src)
+	if !likely && !c.exhaustive {
 		return plain
 	}
 	var b Body
-	if plain.blocks > 0 {
-		b = c.compressBlocks(scratch, src)
-	} else {
+	if plain.blocks == 0 || !likely { // one pass rules a chunk out sooner than its blocks would
 		b = Body{Codec: c.undivided.codec, Data: c.undivided.encode(scratch, src)}
 	}
-	if len(b.Data) > len(src)-len(src)/32 {
+	if plain.blocks > 0 && (likely || savesEnough(b.Data, src)) {
+		b = c.compressBlocks(scratch, src)
+	}
+	if !savesEnough(b.Data, src) {
 		return plain
 	}
 	return b
 }
 
-// looksCompressible tries S2 on samples of a large chunk. For a small chunk, zstd is worth trying if S2 finds
-// repetitions or the byte frequencies are skewed.
-func (c *Compressor) looksCompressible(scratch, src []byte) bool {
-	if len(src) < 8*probeSize {
-		return c.undivided.codec == CodecS2 || hasSkewedBytes(src) || len(s2.Encode(scratch, src)) < len(src)-len(src)/32
-	}
-	step := (len(src) - probeSize) / (probes - 1)
-	for i := range probes {
-		sample := src[i*step : i*step+probeSize]
-		if len(s2.Encode(scratch, sample)) < probeSize-probeSize/32 {
-			return true
-		}
-	}
-	return false
-}
-
-// hasSkewedBytes reports whether some byte values are so much more frequent than they
-// would be in random data that an entropy coder saves enough. The sum of
-// the squared counts of n random bytes is about n²/256 + n.
-func hasSkewedBytes(src []byte) bool {
-	if len(src) < 1024 {
-		return true // too few to tell
-	}
-	var count [256]int
-	for _, b := range src {
-		count[b]++
-	}
-	sum, n := 0, len(src)
-	for _, c := range count {
-		sum += c * c
-	}
-	return sum > (n*n/256+n)*17/16 && entropy(&count, n) < float64(n-n/32)
-}
-
-// entropy returns the order-0 entropy, in bytes, of n bytes with these frequencies.
-func entropy(count *[256]int, n int) float64 {
-	nats := float64(n) * math.Log(float64(n))
-	for _, c := range count {
-		if c > 1 {
-			nats -= float64(c) * math.Log(float64(c))
-		}
-	}
-	return nats / math.Ln2 / 8
-}
+// savesEnough reports whether stored is so much shorter than src that it is worth decoding.
+func savesEnough(stored, src []byte) bool { return len(stored) <= len(src)-len(src)/32 }
 
 // Decompress decodes body into dst, which has exactly the plaintext's length, or returns fsapi.Corrupt. Sizes in body never
 // determine an allocation.

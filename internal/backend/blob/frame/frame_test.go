@@ -2,9 +2,12 @@ package frame
 
 import (
 	"bytes"
+	"encoding/base64"
 	"encoding/binary"
+	"encoding/hex"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
@@ -127,6 +130,41 @@ func TestCompression(t *testing.T) {
 	}
 }
 
+func TestZstdCompressesWhatItCan(t *testing.T) {
+	noise := random(150_000)
+	hidden := slices.Concat(noise[:20_000], make([]byte, 50_000), noise[20_000:]) // between the samples
+	codecs := newCodecs(t)
+	for _, c := range []struct {
+		name         string
+		plain        []byte
+		percent      int
+		explicitOnly bool
+	}{
+		{"base64", base64.StdEncoding.AppendEncode(nil, noise), 78, false},
+		{"short base64", base64.StdEncoding.AppendEncode(nil, noise[:6000]), 78, false},
+		{"hex", hex.AppendEncode(nil, noise), 56, false},
+		{"zeros amid noise", hidden, 80, true},
+		{"noise", noise, 100, false},
+	} {
+		for _, p := range []policy.Compression{"zstd-1", "zstd-3", "zstd-9", "auto"} {
+			if p == "auto" && c.explicitOnly {
+				continue
+			}
+			full, err := codecs.Compressor(p, true)
+			if err != nil {
+				t.Fatal(err)
+			}
+			comp := full.For(make([]byte, ProbeBytes), c.plain)
+			for _, divide := range []bool{false, true} {
+				b := comp.Compress(make([]byte, comp.Bound(len(c.plain))), c.plain, divide)
+				if 100*len(b.Data) > c.percent*len(c.plain) {
+					t.Errorf("%s, %s, divided %v: %d of %d bytes, want at most %d %%", c.name, p, divide, len(b.Data), len(c.plain), c.percent)
+				}
+			}
+		}
+	}
+}
+
 func FuzzParse(f *testing.F) {
 	for _, c := range ciphers {
 		f.Add(sealed(f, c, random(100)))
@@ -207,7 +245,7 @@ func BenchmarkSeal(b *testing.B) {
 }
 
 func BenchmarkCompressIncompressible(b *testing.B) {
-	for _, p := range []policy.Compression{"auto", "zstd-3"} {
+	for _, p := range []policy.Compression{"auto", "zstd-3", "zstd-9"} {
 		b.Run(string(p), func(b *testing.B) {
 			comp, err := newCodecs(b).Compressor(p, false)
 			if err != nil {
