@@ -80,6 +80,7 @@ type pendingChunk struct {
 	duplicateOf  *pendingChunk // another chunk of this batch with the same id
 	deduplicated bool          // loc comes from the index
 
+	hurried bool // decided once, so that a segment that is written again has the same size
 	body    frame.Body
 	scratch *slab.Buf
 }

@@ -45,15 +45,8 @@ type sealJob struct {
 
 func (b *Batch) sealAll(list []sealJob) {
 	for _, l := range list {
-		b.withCPU(func() { l.s.seal(l.it) })
+		b.store.cpu.run(func() { l.s.seal(l.it) })
 	}
-}
-
-// withCPU runs fn while holding one of the store's CPU tokens.
-func (b *Batch) withCPU(fn func()) {
-	b.store.cpu <- struct{}{}
-	fn()
-	<-b.store.cpu
 }
 
 func (b *Batch) releaseScratch(it *pendingChunk) {
@@ -65,7 +58,7 @@ func (b *Batch) releaseScratch(it *pendingChunk) {
 func (b *Batch) encodeChunk(it *pendingChunk) error {
 	if !it.hashed {
 		var id fsapi.ChunkID
-		b.withCPU(func() { id = b.hash.sum(it.data) })
+		b.store.cpu.run(func() { id = b.hash.sum(it.data) })
 		if it.verifyID && id != it.id {
 			return fsapi.Errorf(fsapi.Corrupt, "chunk %v: its bytes have the id %v", it.id, id)
 		}
@@ -79,7 +72,8 @@ func (b *Batch) encodeChunk(it *pendingChunk) error {
 			return err
 		}
 	}
-	b.withCPU(func() { b.compress(it, b.divide) })
+	it.hurried = b.store.cpu.mustHurry(len(it.data))
+	b.store.cpu.run(func() { b.compress(it, b.divide) })
 	return nil
 }
 
@@ -131,6 +125,9 @@ func (b *Batch) compress(it *pendingChunk, divide bool) {
 	probe := b.store.pool.Get(frame.ProbeBytes)
 	comp := b.comp.For(probe.B, it.data)
 	b.store.pool.Put(probe)
+	if it.hurried {
+		comp.Hurry()
+	}
 	var scratch []byte
 	if n := comp.Bound(len(it.data)); n > 0 {
 		it.scratch = b.store.pool.Get(n)

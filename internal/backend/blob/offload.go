@@ -283,7 +283,7 @@ func (b *Batch) dedupAndEnqueue(ctx context.Context, items []*pendingChunk, find
 	for first := range workers {
 		hashing.Go(func() {
 			for i := first; i < len(items); i += workers {
-				b.withCPU(func() { ids[i] = b.hash.sum(items[i].data) })
+				b.store.cpu.run(func() { ids[i] = b.hash.sum(items[i].data) })
 			}
 		})
 	}

@@ -140,7 +140,7 @@ type Store struct {
 	prefetching  prefetchBudget
 	bucketBlocks bucketBlockCache
 
-	cpu           chan struct{} // one token for each goroutine that computes
+	cpu           *cpuPool
 	shardBuffered atomic.Int64  // bytes of segments buffered for erasure coding
 	helpers       chan struct{} // one token for each goroutine that helps a multiRead
 
@@ -194,7 +194,7 @@ func New(o Options) (*Store, error) {
 	}
 	s := &Store{
 		partIO: partIO{o: o, codecs: codecs, pool: &slab.Pool{}, coder: erasure.New(erasure.Config{Workers: o.Workers, Memory: o.ErasureBytes}), images: newImageBudget(o.MaxImages)},
-		keys:   newKeyCache(o.Keys), cpu: make(chan struct{}, o.Workers), helpers: make(chan struct{}, maxHelpers),
+		keys:   newKeyCache(o.Keys), cpu: newCPUPool(o.Workers, o.Clock), helpers: make(chan struct{}, maxHelpers),
 		hashers: make(map[fsapi.VolumeID]*hasher), cutters: make(map[cutterName]*chunker.Cutter),
 	}
 	s.placing = &placements{chosen: map[fsapi.SegmentID][]*placement{}}

@@ -73,19 +73,30 @@ const (
 	maxBlockPages = 32
 	// targetBlock is the stored size that a block aims at. The margin makes second attempts rare.
 	targetBlock = MaxBlock * 19 / 20
+	// In a hurry, blocks are shorter, because second attempts would otherwise take a fifth of the time.
+	hurriedFirstBlockPages = 3
+	hurriedTargetBlock     = MaxBlock * 18 / 20
 )
 
 // compressBlocks divides a chunk into blocks and compresses each into scratch. Short blocks compress badly, so each is
-// as long as MaxBlock allows, judging by the block before it. One that comes out too large is tried again, shorter.
+// as long as MaxBlock allows, judging by the block before it, or in a hurry by the worse of the last two. One that comes
+// out too large is tried again, shorter.
 func (c *Compressor) compressBlocks(scratch, src []byte) Body {
 	b := Body{Codec: c.divided.codec, Data: scratch[:0]}
-	for pages := firstBlockPages; len(src) > 0; {
+	pages, target, lastEstimate := firstBlockPages, targetBlock, maxBlockPages
+	if c.hurried {
+		pages, target = hurriedFirstBlockPages, hurriedTargetBlock
+	}
+	for len(src) > 0 {
 		plain := src[:min(pages*PageSize, len(src))]
 		stored := c.divided.encode(scratch[len(b.Data):], plain)
 		if len(stored) >= len(plain) {
 			stored = plain
 		}
-		pages = min(max(len(plain)/PageSize*targetBlock/len(stored), 1), maxBlockPages)
+		pages = min(max(len(plain)/PageSize*target/len(stored), 1), maxBlockPages)
+		if c.hurried {
+			pages, lastEstimate = min(pages, lastEstimate), pages
+		}
 		if len(stored) > MaxBlock {
 			continue
 		}

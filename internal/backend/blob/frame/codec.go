@@ -63,6 +63,7 @@ type Compressor struct {
 	undivided, divided encoder
 	// exhaustive is set for an explicit zstd level: samples alone never rule a chunk out.
 	exhaustive bool
+	hurried    bool // see Hurry
 }
 
 // encoder is a codec at one level.
@@ -75,10 +76,16 @@ type encoder struct {
 // encodeMinLZ compresses a block. A long one has repetitive data, such as text, which loses the most by being divided
 // and so gets a closer search.
 func encodeMinLZ(dst, src []byte) []byte {
-	level := minlz.LevelFastest
-	if len(src) >= firstBlockPages*PageSize {
-		level = minlz.LevelBalanced
+	if len(src) < firstBlockPages*PageSize {
+		return encodeMinLZFast(dst, src)
 	}
+	return encodeMinLZAt(minlz.LevelBalanced, dst, src)
+}
+
+// encodeMinLZFast does not use minlz.LevelSuperFast, which takes 20 to 35 % more space.
+func encodeMinLZFast(dst, src []byte) []byte { return encodeMinLZAt(minlz.LevelFastest, dst, src) }
+
+func encodeMinLZAt(level int, dst, src []byte) []byte {
 	out, err := minlz.Encode(dst, src, level)
 	if err != nil {
 		return src
@@ -111,6 +118,14 @@ func (c *Codecs) Compressor(p policy.Compression, cold bool) (*Compressor, error
 		return nil, err
 	}
 	return &Compressor{undivided: undivided, divided: divided, exhaustive: name != "auto"}, nil
+}
+
+// Hurry makes the compressor of "auto" for new data take about a third less time, and up to 10 % more space. Any
+// other stays as it is. Call it only on a copy, such as the result of For.
+func (c *Compressor) Hurry() {
+	if c.divided.codec == CodecMinLZ {
+		c.divided.encode, c.hurried = encodeMinLZFast, true
+	}
 }
 
 // zstdEncoder returns the shared encoder for a level. The library's slowest speed has been reported to corrupt data, so

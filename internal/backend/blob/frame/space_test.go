@@ -1,6 +1,7 @@
 package frame
 
 import (
+	"bytes"
 	"flag"
 	"io/fs"
 	"os"
@@ -16,8 +17,8 @@ import (
 )
 
 var (
-	treeDir     = flag.String("tree", "", "the directory that TestSpaceOfBlocks compresses, instead of GOROOT")
-	sampleEvery = flag.Int("every", 23, "TestSpaceOfBlocks takes one chunk in so many")
+	treeDir     = flag.String("tree", "", "the directory that the tests of space compress, instead of GOROOT")
+	sampleEvery = flag.Int("every", 23, "the tests of space take one chunk in so many")
 )
 
 // sampleTree returns chunks of the usual size from real files.
@@ -71,5 +72,33 @@ func TestSpaceOfBlocks(t *testing.T) {
 		if blockSpace > 1.03*space {
 			t.Errorf("%s: %.0f bytes in blocks, %.0f undivided", p, blockSpace, space)
 		}
+	}
+}
+
+// A real tree takes at most 10 % more space in a hurry, and reads back.
+func TestSpaceInAHurry(t *testing.T) {
+	codecs, scratch := newCodecs(t), make([]byte, 1<<20)
+	calm, err := codecs.Compressor("auto", false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	hurried := *calm
+	hurried.Hurry()
+	var space [2]float64
+	for _, chunk := range sampleTree(t) {
+		var b Body
+		for i, comp := range []*Compressor{calm, &hurried} {
+			b = comp.Compress(scratch, chunk, true)
+			space[i] += float64(b.FrameSize(fsapi.CipherNone))
+		}
+		k, f := newKey(t, fsapi.CipherNone, 1), make([]byte, b.FrameSize(fsapi.CipherNone))
+		k.Seal(f, &Header{Volume: 3, Len: uint32(len(chunk)), Segment: fsapi.SegmentID{1}}, 64, &b)
+		if got, err := readRange(codecs, k, f, 0, len(chunk)); err != nil || !bytes.Equal(got, chunk) {
+			t.Fatalf("a chunk of %d bytes did not come back: %v", len(chunk), err)
+		}
+	}
+	t.Logf("%.3f times the space", space[1]/space[0])
+	if space[1] == space[0] || space[1] > 1.10*space[0] {
+		t.Errorf("%.0f bytes in a hurry, %.0f otherwise", space[1], space[0])
 	}
 }
