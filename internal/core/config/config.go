@@ -338,7 +338,7 @@ type Read struct {
 // Write is [write].
 type Write struct {
 	Dirty    Size          `toml:"dirty" doc:"How much written data may wait in memory, for all volumes together. Beyond it, writes block. Unless set, it follows memory.limit."`
-	FlushAge time.Duration `toml:"flush_age" doc:"Age at which written data is stored without an fsync. Younger data may be stored along with it."`
+	FlushAge time.Duration `toml:"flush_age" doc:"Age at which written data is stored without an fsync. Younger data may be stored along with it. The last chunk of a steadily growing file may wait up to four times as long."`
 	Flushers int           `toml:"flushers" doc:"Number of flushes that run in parallel in each volume."`
 	Workers  int           `toml:"workers" doc:"Threads that hash, compress and encrypt. 0: one for each processor, or fewer under a low memory.limit."`
 	Inline   Size          `toml:"inline" doc:"Files up to this size, after compression and encryption, may be stored within the metadata. Some are not, such as those that strake sync uploads. 0: none."`

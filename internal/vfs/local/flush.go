@@ -56,7 +56,7 @@ func (wb *writeback) runFlusher() {
 			local := wb.allLocal(w.group)
 			wb.queue.gather.Store(local)
 			for _, part := range splitBySync(wb, w.group) {
-				wb.flushGroup(part, local || wb.budget.underPressure()) // every fsync would wait for a copy in the journal
+				wb.flushGroup(part, true, local || wb.budget.underPressure()) // every fsync would wait for a copy in the journal
 			}
 			wb.queue.finish(w)
 			unpinAll(w.group)
@@ -388,9 +388,9 @@ func (wb *writeback) needsFlush(n *node) bool {
 
 // flushGroup flushes files taken from the queue: small ones in shared batches, then those with staged writes, then
 // large ones singly. It never waits for a node.flushMu while holding another. preferSegments is for
-// write-back that nobody waits for: see smallFileBatcher.
-func (wb *writeback) flushGroup(group []*node, preferSegments bool) {
-	g := smallFileBatcher{wb: wb, maxBytes: maxSharedBatchBytes, preferSegments: preferSegments}
+// write-back that nobody waits for: see smallFileBatcher. So is timed: see holdsBack.
+func (wb *writeback) flushGroup(group []*node, timed, preferSegments bool) {
+	g := smallFileBatcher{wb: wb, maxBytes: maxSharedBatchBytes, timed: timed, preferSegments: preferSegments}
 	var big, withStaged []*node
 	for _, n := range group {
 		n.mu.Lock()
@@ -413,11 +413,12 @@ func (wb *writeback) flushGroup(group []*node, preferSegments bool) {
 	}
 	wb.flushStagedFiles(withStaged)
 	for _, n := range big {
-		if wb.flushLargeFile(n) {
+		if wb.flushLargeFile(n, timed) {
 			wb.postponeFlush(n)
 		}
 	}
 	for _, n := range group {
+		wb.flushOverdueTail(n)
 		wb.mergeTail(n)
 		wb.requeue(n)
 	}
@@ -432,14 +433,14 @@ func unpinAll(nodes []*node) {
 // flushLargeFile flushes a large file. If the file is still being written, its last bytes stay dirty to complete a
 // chunk, unless a writer (maybe its own) is waiting for memory and no running batch will free any. It reports whether
 // nothing more can be done until the next write.
-func (wb *writeback) flushLargeFile(n *node) (postpone bool) {
+func (wb *writeback) flushLargeFile(n *node, timed bool) (postpone bool) {
 	n.flushMu.Lock()
 	defer n.flushMu.Unlock()
 	n.mu.RLock()
 	busy := !n.gone && len(n.staged) == 0 && wb.now().Sub(n.lastWrite) < wb.o.FlushAge/5
 	n.mu.RUnlock()
 	if !busy || wb.o.Budget.hasWaiters() && !isRunning(n.lastBatch) {
-		_ = wb.flushNodeLocked(n)
+		wb.flushAlone(n, timed)
 		return false
 	}
 	if wb.fillBatches(n, false) != nil {
@@ -486,7 +487,9 @@ type smallFileBatcher struct {
 	maxBytes int64
 	// preferSegments keeps batches of minSegmentBytes out of the journal, which is faster but writes them several times.
 	preferSegments bool
-	forceSegments  bool // keeps smaller ones out, too
+	forceSegments  bool  // keeps smaller ones out, too
+	timed          bool  // addQueued may hold back
+	heldBytes      int64 // that the files of batch have held back
 	// failed collects the failed batches with several files, or all failed ones if collectAll is set. Their errors are
 	// not recorded in the files. The caller handles them after the last flush, when no node.flushMu is held.
 	failed     []*flushBatch
@@ -502,7 +505,7 @@ func (b *smallFileBatcher) addQueued(n *node) {
 		return
 	}
 	if n.lastBatch != nil || n.openBatch != nil {
-		_ = fs.flushNodeLocked(n)
+		fs.flushAlone(n, b.timed)
 		n.flushMu.Unlock()
 		return
 	}
@@ -517,7 +520,7 @@ func (b *smallFileBatcher) addQueued(n *node) {
 		return
 	}
 	if hasDueSeam(n, pol) {
-		_ = fs.flushNodeLocked(n)
+		fs.flushAlone(n, b.timed)
 		n.flushMu.Unlock()
 		return
 	}
@@ -559,13 +562,17 @@ func (b *smallFileBatcher) addLocked(n *node, pol *effectivePolicy) {
 	if b.batch == nil {
 		b.batch = fs.newFlushBatch(pol)
 	}
+	hold, offered := b.timed && fs.holdsBack(n), n.dirtyBytes()
 	n.mu.Lock()
 	l := b.batch.addInodeLocked(n)
 	pieces, res := l.collectLocked(&fs.pages, slabSize)
 	n.mu.Unlock()
 	b.locked = append(b.locked, n)
-	if _, err := fs.addPieces(b.batch, l, pieces, func(*flushPiece) bool { return false }, res == collectedAll); err != nil {
+	accepted, err := fs.addPieces(b.batch, l, pieces, func(*flushPiece) bool { return hold }, res == collectedAll)
+	if err != nil {
 		b.abort(err)
+	} else if hold {
+		b.heldBytes += offered - accepted
 	}
 }
 
@@ -576,7 +583,8 @@ func (b *smallFileBatcher) flush() {
 	}
 	b.seal()
 	mode := blob.Auto
-	if b.forceSegments || b.preferSegments && f.bytes >= minSegmentBytes {
+	heldFromSegment := b.heldBytes > 0 && f.bytes > 0 && f.bytes+b.heldBytes > maxJournaledBytes // the journal would write the rest twice
+	if b.forceSegments || heldFromSegment || b.preferSegments && f.bytes >= minSegmentBytes {
 		mode = blob.Segment
 	}
 	run := func() error { return f.run(mode) }
@@ -609,7 +617,7 @@ func (b *smallFileBatcher) finishBatch() {
 	for _, n := range b.locked {
 		n.flushMu.Unlock()
 	}
-	b.batch, b.locked = nil, nil
+	b.batch, b.locked, b.heldBytes = nil, nil, 0
 	if f.err != nil && f.callerHandlesErr {
 		b.failed = append(b.failed, f)
 	}
@@ -820,7 +828,7 @@ func (wb *writeback) flushInParallel(all []*node) (first error) {
 
 // flushGroupFully is flushGroup without skipping or postponing files. It returns the first error.
 func (wb *writeback) flushGroupFully(group []*node) (first error) {
-	wb.flushGroup(group, false)
+	wb.flushGroup(group, false, false)
 	for _, n := range group {
 		first = cmp.Or(first, wb.flushUnlessReplayed(n))
 	}

@@ -15,13 +15,20 @@ import (
 // choose it, so the same bytes written at another pace would neither deduplicate nor repair this file (D21). The tail of
 // the file, from the chunk before its first seam, is therefore cut again: with the next flush once enough was appended
 // (reopenTailLocked), and when the last writer has closed it (mergeTail). If either fails, the seam just stays.
+//
+// Cutting again stores bytes twice, so a flush that nobody waits for avoids the seam. It leaves the incomplete last chunk of
+// a growing file, such as a recording, in memory for the next flush (holdsBack).
 
 const (
 	// mergeCreditFactor is how many bytes mergeTail may rewrite for each one written. A log that is opened for each line would
 	// otherwise have its last chunk rewritten each time.
 	mergeCreditFactor = 8
-	maxTailExtents    = 4096
-	tailTimeout       = 5 * time.Second // a write must not wait long for the drives of older data
+	// maxHolds is how many timed flushes may leave the same byte in memory.
+	maxHolds = 2
+	// minHoldBytes is the least that a file must have grown by. A slower one, such as a log, would complete no chunk in time.
+	minHoldBytes   = 128 << 10
+	maxTailExtents = 4096
+	tailTimeout    = 5 * time.Second // a write must not wait long for the drives of older data
 )
 
 // fileTail follows the sequential writes to a file. The zero value suits an empty file. Guarded by node.mu.
@@ -31,6 +38,8 @@ type fileTail struct {
 	forced bool  // a flush, not the content, chose the boundary at end
 	seam   int64 // offset of the first seam; 0: none
 	credit int64 // bytes that mergeTail may rewrite
+	// held has the end of the written bytes at each of the last flushes that held back, oldest first. All before held[0] is overdue.
+	held [maxHolds + 1]int64
 }
 
 // recutBytes returns how much must follow a seam before a flush removes it. Small appends thus stay cheap, and no byte
@@ -59,7 +68,77 @@ func noteChunked(n *node, off, cut, end int64, forced bool, c policy.Chunking) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if t := &n.tail; appendsLocked(n, off, end) {
-		*t = fileTail{end: end, cut: cut, forced: forced, seam: t.seamWith(off, c), credit: min(t.credit+mergeCreditFactor*(end-off), mergeCreditFactor*recutBytes(c))}
+		t.end, t.cut, t.forced, t.seam = end, cut, forced, t.seamWith(off, c)
+		t.credit = min(t.credit+mergeCreditFactor*(end-off), mergeCreditFactor*recutBytes(c))
+	}
+}
+
+// restartAt forgets the seams, and expects the next chunk at off.
+func (t *fileTail) restartAt(off int64) { t.end, t.cut, t.forced, t.seam = off, 0, false, 0 }
+
+// holdsBack decides whether a timed flush leaves the incomplete last chunk of n dirty. If so, the caller must call
+// flushOverdueTail after that flush. It does not if some dirty bytes precede a close (D33). REQUIRES n.flushMu.
+func (wb *writeback) holdsBack(n *node) bool {
+	if wb.o.Budget.underPressure() || wb.o.Budget.hasWaiters() {
+		return false
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	active := n.writers > 0 && !n.gone && wb.now().Sub(n.lastWrite) < wb.o.FlushAge
+	if !active || n.data == nil || n.data.unflushedBytes < minHoldBytes || n.data.unflushedBytes > n.writtenBytes-n.closedBytes {
+		return false
+	}
+	end, ok := appendedEndLocked(n)
+	if ok {
+		held := &n.tail.held
+		copy(held[:], held[1:])
+		held[maxHolds] = end
+	}
+	return ok
+}
+
+// appendedEndLocked returns the end of n's dirty bytes, if they are one run that continues the tail and nothing else has
+// changed the content. Storing only their start then leaves a prefix of the file. REQUIRES n.mu.
+func appendedEndLocked(n *node) (end int64, ok bool) {
+	if n.truncatedAt() != noTruncate || len(n.staged) > 0 {
+		return 0, false
+	}
+	end, left := n.tail.end, n.data.unflushedBytes
+	for left > 0 {
+		b, at := n.data.blocks[end>>blockShift], int32(end&blockMask)
+		if b == nil || !b.dirty || len(b.spans) != 1 || max(b.spans[0].lo, b.flushedTo) != at || b.spans[0].hi <= at {
+			return 0, false
+		}
+		end, left = end+int64(b.spans[0].hi-at), left-b.unflushedBytes()
+	}
+	return end, true
+}
+
+// flushAlone is flushNodeLocked for a file from the queue, which may hold back if timed is set. REQUIRES n.flushMu.
+func (wb *writeback) flushAlone(n *node, timed bool) {
+	defer forgetCompletedBatches(n)
+	if timed && wb.holdsBack(n) {
+		if wb.fillBatches(n, false) != nil { // errors are recorded in n
+			return
+		}
+		if f := n.openBatch; f != nil && f.bytes > 0 {
+			if wb.startBatch(n, f) == nil {
+				_ = f.wait()
+			}
+			return
+		}
+	}
+	_ = wb.flushNodeLocked(n)
+}
+
+// flushOverdueTail flushes n completely if bytes have been held back maxHolds times. The caller holds no node.flushMu.
+func (wb *writeback) flushOverdueTail(n *node) {
+	n.mu.Lock()
+	overdue := n.tail.end < n.tail.held[0]
+	n.tail.held[0] = 0
+	n.mu.Unlock()
+	if overdue {
+		_ = wb.flushNode(n) // the error is recorded in n
 	}
 }
 
@@ -111,7 +190,7 @@ func (wb *writeback) reopenTailLocked(n *node, pol *effectivePolicy, streaming b
 
 	n.mu.Lock()
 	_, still := dueSeamLocked(n, pol.Chunking, streaming)
-	n.tail = fileTail{end: dirtyFrom, credit: n.tail.credit}
+	n.tail.restartAt(dirtyFrom)
 	if data == nil || still != dirtyFrom || n.extents.generation != generation {
 		return
 	}
@@ -147,7 +226,7 @@ func (wb *writeback) reopenRunningTailLocked(n *node, pol *effectivePolicy) {
 	d.unflushedBytes -= first.unflushedBytes()
 	first.flushedTo = at
 	d.unflushedBytes += first.unflushedBytes()
-	*t = fileTail{end: t.cut, credit: t.credit}
+	t.restartAt(t.cut)
 }
 
 // keepsSeams reports whether an fsync may have promised a copy in a bucket, which new chunks would get only later (D2).

@@ -7,6 +7,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/blobtest"
@@ -14,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/local"
 	"github.com/strakefs/strake/test/stack"
 )
 
@@ -142,4 +145,118 @@ func TestAppendKeepsChunksThatHaveFurtherCopies(t *testing.T) {
 	s.Blob.DropCaches()
 	_, err = f.ReadAt(ctx, data[:half], 0)
 	ok(err)
+}
+
+// recordingStep is the time between the writes of a recording. The flush age is a second.
+const recordingStep = 130 * time.Millisecond
+
+func newRecordingRig(t *testing.T) *rig {
+	return newRig(t, rigOptions{options: func(o *local.Options) { o.FlushAge = time.Second }})
+}
+
+// record appends data to f in steps, without an fsync, and calls each after every step with the bytes written so far.
+func (r *rig) record(f vfs.File, data []byte, step int, each func(written int)) {
+	for off := 0; off < len(data); off += step {
+		end := min(off+step, len(data))
+		r.write(f, data[off:end], int64(off))
+		time.Sleep(recordingStep)
+		synctest.Wait()
+		each(end)
+	}
+}
+
+// storedEnd returns the end of a file's stored extents.
+func (r *rig) storedEnd(f vfs.File) int { return int(slices.Max(append(r.cuts(f), 0))) }
+
+func TestRecordingIsStoredOnce(t *testing.T) {
+	data := noise(1, 8<<20)
+	for _, c := range []struct{ step, percent int }{{16 << 10, 200}, {33_333, 100}, {64 << 10, 100}, {100_000, 100}} {
+		t.Run(fmt.Sprint(c.step), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRecordingRig(t)
+				f := r.create("f")
+				const maxLag = int(4 * time.Second / recordingStep)
+				r.record(f, data, c.step, func(written int) {
+					if stored := r.storedEnd(f); stored < written-maxLag*c.step {
+						t.Fatalf("%d of %d bytes are stored: some are over 4 s old", stored, written)
+					}
+				})
+				r.ok(f.Close())
+				r.ok(r.fs.FlushAll())
+				if added := int(r.blob.Stats().BytesAdded); 100*added > c.percent*len(data) {
+					t.Errorf("%d bytes were stored for %d, want at most %d %%", added, len(data), c.percent)
+				}
+
+				atOnce := r.create("at once")
+				defer atOnce.Close()
+				r.write(atOnce, data, 0)
+				r.ok(atOnce.Sync(r.ctx, false))
+				if got, want := r.cuts(f), r.cuts(atOnce); !slices.Equal(got, want) {
+					t.Errorf("the pace has changed the chunks:\n%v, want\n%v", got, want)
+				}
+				again, err := r.fs.Open(r.ctx, fsapi.Root, f.Ino(), vfs.OpenRead)
+				r.ok(err)
+				defer again.Close()
+				r.blob.DropCaches()
+				r.wants(again, data)
+			})
+		})
+	}
+}
+
+func TestHeldBackBytesAreStored(t *testing.T) {
+	data := noise(1, 2<<20)
+	for name, then := range map[string]func(*rig, vfs.File){
+		"by fsync":      func(r *rig, f vfs.File) { r.ok(f.Sync(r.ctx, false)) },
+		"by syncfs":     func(r *rig, _ vfs.File) { r.ok(r.fs.Syncfs(r.ctx)) },
+		"after a pause": func(*rig, vfs.File) { time.Sleep(2500 * time.Millisecond) },
+		"with an overwrite": func(r *rig, f vfs.File) {
+			for range 10 { // just one flush, which finds the file active
+				r.write(f, data[:100], 0)
+				time.Sleep(recordingStep)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRecordingRig(t)
+				f := r.create("f")
+				defer f.Close()
+				const step = 64 << 10
+				r.record(f, data, step, func(int) {})
+				if end := r.storedEnd(f); end%step == 0 {
+					t.Fatalf("the stored bytes end with a write, at %d", end)
+				}
+				then(r, f)
+				if synctest.Wait(); r.storedEnd(f) != len(data) {
+					t.Errorf("%d of %d bytes are stored", r.storedEnd(f), len(data))
+				}
+			})
+		})
+	}
+}
+
+// A log, and a file whose content offers no boundary, wait no longer than they must.
+func TestHoldingBackIsBounded(t *testing.T) {
+	for name, c := range map[string]struct {
+		data []byte
+		step int
+		lag  time.Duration
+	}{
+		"log":         {noise(1, 100_000), 1000, 1500 * time.Millisecond},
+		"no boundary": {bytes.Repeat([]byte{1}, 2<<20), 20_000, 4 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRecordingRig(t)
+				f := r.create("f")
+				defer f.Close()
+				r.record(f, c.data, c.step, func(written int) {
+					if stored := r.storedEnd(f); stored < written-int(c.lag/recordingStep)*c.step {
+						t.Fatalf("%d of %d bytes are stored: some are over %v old", stored, written, c.lag)
+					}
+				})
+			})
+		})
+	}
 }
