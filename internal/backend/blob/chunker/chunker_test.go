@@ -132,7 +132,7 @@ func TestBounds(t *testing.T) {
 }
 
 func BenchmarkCut(b *testing.B) {
-	data := random(3, 16<<20)
+	data := random(3, 512<<20) // more than the caches hold, like the dirty data of a large write
 	k, _ := New(policy.Default().Chunking, make([]byte, 32))
 	b.SetBytes(int64(len(data)))
 	for b.Loop() {

@@ -5,9 +5,11 @@ package chunker
 // same time: two lanes of laneLen bytes keep the processor's adders busy
 // where one chain of shift and add would wait for itself. The cuts are those of
 // the plain loop (see scan), which finishes what the lanes found.
+//
+// The lanes are a memory page apart: two streams within one page are slower when the data is not in the cache.
 const (
 	window  = 64
-	laneLen = 2048
+	laneLen = 4096
 	block   = 2 * laneLen
 )
 
