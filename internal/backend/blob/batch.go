@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob/chunker"
 	"github.com/strakefs/strake/internal/backend/blob/frame"
@@ -25,6 +26,7 @@ type Batch struct {
 	cancel        context.CancelFunc
 	stopCloseHook func() bool
 
+	began      time.Time
 	vol        fsapi.VolumeID
 	class      Class
 	repack     bool     // existing data is being rewritten in the background
@@ -103,7 +105,7 @@ func (s *Store) NewRepack(ctx context.Context, vol fsapi.VolumeID, c Class) *Bat
 }
 
 func (s *Store) newBatch(ctx context.Context, vol fsapi.VolumeID, c Class, repack bool) *Batch {
-	b := &Batch{store: s, vol: vol, class: c, repack: repack, dedup: s.NewDedup(vol, c), firstByID: make(map[fsapi.ChunkID]*pendingChunk), inflight: make(chan struct{}, 2*s.o.Workers+2)}
+	b := &Batch{store: s, began: s.o.Clock.Now(), vol: vol, class: c, repack: repack, dedup: s.NewDedup(vol, c), firstByID: make(map[fsapi.ChunkID]*pendingChunk), inflight: make(chan struct{}, 2*s.o.Workers+2)}
 	var cancel context.CancelFunc
 	b.ctx, cancel = context.WithCancel(ctx)
 	b.cancel = func() { cancel(); b.unpinKeyVersion() }

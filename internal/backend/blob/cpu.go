@@ -28,10 +28,12 @@ type cpuPool struct {
 	busy      time.Duration // for which tokens were held in it, summed up
 	bytes     int           // offered for compression in it
 	saturated bool          // the verdict on the previous period
+	// slowUntil has, for each tier, the time until which its drives count as the limit: see noteStored.
+	slowUntil map[string]time.Time
 }
 
 func newCPUPool(workers int, c clock.Clock) *cpuPool {
-	return &cpuPool{clock: c, tokens: make(chan struct{}, workers), since: c.Now()}
+	return &cpuPool{clock: c, tokens: make(chan struct{}, workers), since: c.Now(), slowUntil: map[string]time.Time{}}
 }
 
 // run calls fn while holding a token.
@@ -46,8 +48,8 @@ func (p *cpuPool) run(fn func()) {
 	p.busy += took
 }
 
-// mustHurry counts n bytes that are about to be compressed, and reports whether the processor is the limit.
-func (p *cpuPool) mustHurry(n int) bool {
+// mustHurry counts n bytes that are about to be compressed for a tier, and reports whether the processor is the limit.
+func (p *cpuPool) mustHurry(tier string, n int) bool {
 	now := p.clock.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -56,5 +58,20 @@ func (p *cpuPool) mustHurry(n int) bool {
 		p.since, p.busy, p.bytes = now, 0, 0
 	}
 	p.bytes += n
-	return p.saturated
+	return p.saturated && !now.Before(p.slowUntil[tier])
+}
+
+// noteStored records how long a batch took to fill, and then waited for the drives of a tier. Behind a slow line, several
+// batches end together, and the next ones are filled in a burst that saturates the workers. So a wait that exceeds the
+// work marks the tier as slow for as long again.
+func (p *cpuPool) noteStored(tier string, filled, waited time.Duration) {
+	if waited <= filled {
+		return
+	}
+	until := p.clock.Now().Add(waited)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if until.After(p.slowUntil[tier]) {
+		p.slowUntil[tier] = until
+	}
 }

@@ -25,7 +25,7 @@ func TestHurriesOnlyWhileTheProcessorIsTheLimit(t *testing.T) {
 		p, hurried := newCPUPool(c.workers, clock), 0
 		for range 4 {
 			for range chunks {
-				if p.mustHurry(chunk) {
+				if p.mustHurry("hot", chunk) {
 					hurried++
 				}
 				p.run(func() { clock.Advance(time.Millisecond) })
@@ -36,8 +36,21 @@ func TestHurriesOnlyWhileTheProcessorIsTheLimit(t *testing.T) {
 		if hurried != c.wantHurried*chunks {
 			t.Errorf("%s: hurried for %d chunks, want %d", c.name, hurried, c.wantHurried*chunks)
 		}
-		if clock.Advance(loadPeriod); p.mustHurry(chunk) {
+		if clock.Advance(loadPeriod); p.mustHurry("hot", chunk) {
 			t.Errorf("%s: still hurries after a pause", c.name)
+		}
+	}
+}
+
+func TestBurstForASlowTierIsNotHurried(t *testing.T) {
+	clock := clocktest.NewManual(time.Unix(1e9, 0))
+	p := newCPUPool(1, clock)
+	p.noteStored("hot", 200*time.Millisecond, 100*time.Millisecond)
+	p.noteStored("cold", 200*time.Millisecond, 2500*time.Millisecond)
+	for _, wantCold := range []bool{false, false, true} {
+		p.run(func() { clock.Advance(loadPeriod) })
+		if hot, cold := p.mustHurry("hot", 1), p.mustHurry("cold", 1); !hot || cold != wantCold {
+			t.Errorf("hurries for the fast tier: %v, for the slow one: %v; want true, %v", hot, cold, wantCold)
 		}
 	}
 }

@@ -72,7 +72,7 @@ func (b *Batch) encodeChunk(it *pendingChunk) error {
 			return err
 		}
 	}
-	it.hurried = b.store.cpu.mustHurry(len(it.data))
+	it.hurried = b.store.cpu.mustHurry(b.class.Copies[0].Tier, len(it.data))
 	b.store.cpu.run(func() { b.compress(it, b.divide) })
 	return nil
 }

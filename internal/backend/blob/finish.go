@@ -22,6 +22,7 @@ func (b *Batch) Finish(ctx context.Context, mode Mode) (*fsapi.StoredData, error
 	defer unhook()
 	defer b.Abort()
 	b.drain()
+	filled := b.store.o.Clock.Now()
 	if full := b.store.o.JournalFull; mode == Auto && full != nil && full() {
 		mode = Segment
 	}
@@ -32,6 +33,9 @@ func (b *Batch) Finish(ctx context.Context, mode Mode) (*fsapi.StoredData, error
 			err = fsapi.Wrap(fsapi.KindOf(e), e, "store data")
 		}
 		return nil, err
+	}
+	if len(st.Segments) > 0 && !b.repack {
+		b.store.cpu.noteStored(b.class.Copies[0].Tier, filled.Sub(b.began), b.store.o.Clock.Now().Sub(filled))
 	}
 	b.out.returned = true
 	b.buildResult(st)
