@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -259,4 +260,28 @@ func TestHoldingBackIsBounded(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRecordingSurvivesFailedFlushes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRecordingRig(t)
+		var failing atomic.Bool
+		r.drive.Fail = func(op, _ string) error {
+			if op == "Commit" && failing.Load() {
+				return fsapi.IO
+			}
+			return nil
+		}
+		f := r.create("f")
+		defer f.Close()
+		data := noise(1, 8<<20)
+		r.record(f, data, 70_000, func(written int) { failing.Store(written>>20%3 == 1 && written < 6<<20) })
+		r.fails(fsapi.IO, f.Sync(r.ctx, false))
+		r.ok(f.Sync(r.ctx, false))
+		r.blob.DropCaches()
+		r.wants(f, data)
+		if end := r.storedEnd(f); end != len(data) {
+			t.Errorf("%d of %d bytes are stored", end, len(data))
+		}
+	})
 }
