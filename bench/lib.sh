@@ -28,10 +28,11 @@ readonly port=7480
 
 # clean_up ends the script's background jobs, and removes $work.
 clean_up() {
-	{
-		jobs -p | xargs -r kill -KILL
-		wait
-	} 2>/dev/null
+	local job
+	for job in $(jobs -p); do
+		kill -KILL "$job"
+		wait "$job"
+	done 2>/dev/null
 	awk -v work="$work/" 'index($2, work) == 1 { print $2 }' /proc/mounts | xargs -r umount --lazy
 	rm -rf --one-file-system "$work"
 }
