@@ -20,7 +20,7 @@ import (
 var (
 	seed    = flag.Uint64("seed", 0, "draws the files, the moments and the lengths of faults (default: 1, or at night the day's number)")
 	rounds  = flag.Int("rounds", 2, "how often each fault of the matrix strikes, in turns after the programs and during them")
-	only    = flag.String("mounts", "", "kinds of mounts, separated by commas: own, mount, nospool, connect, docker (default: all)")
+	only    = flag.String("mounts", "", "kinds of mounts, separated by commas: own, mount, nospool, connect, member, docker (default: all)")
 	arrival = flag.Duration("arrival", harness.Timeout, "how long files may take to arrive after a fault")
 )
 

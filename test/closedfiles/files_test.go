@@ -12,7 +12,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"syscall"
 	"time"
 )
 
@@ -123,13 +122,6 @@ func checkContent(path string, want []byte) error {
 	}
 	if !bytes.Equal(got, want) {
 		return fmt.Errorf("wrong content: %d bytes, of which %d are zero; want %d", len(got), bytes.Count(got, []byte{0}), len(want))
-	}
-	return nil
-}
-
-func checkOwner(info fs.FileInfo) error {
-	if st := info.Sys().(*syscall.Stat_t); st.Uid != userID || st.Gid != groupID {
-		return fmt.Errorf("the owner is %d:%d, want %d:%d", st.Uid, st.Gid, userID, groupID)
 	}
 	return nil
 }

@@ -6,10 +6,13 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
+	"io/fs"
 	"net"
 	"net/http"
 	"os"
 	"strings"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 
@@ -23,12 +26,13 @@ const (
 	remoteMount  mountKind = "mount"   // strake mount --server
 	noSpoolMount mountKind = "nospool" // the same on a machine whose disk is read-only
 	laptopMount  mountKind = "connect" // strake connect
+	memberMount  mountKind = "member"  // strake mount --user, under a quota
 	dockerMount  mountKind = "docker"  // of client/fusemount, which the CSI driver uses too
 
 	observerMount mountKind = "observer" // strake mount --server, deferring nothing
 )
 
-var allKinds = []mountKind{ownMount, remoteMount, noSpoolMount, laptopMount, dockerMount}
+var allKinds = []mountKind{ownMount, remoteMount, noSpoolMount, laptopMount, memberMount, dockerMount}
 
 // mount is a machine with a mount.
 type mount struct {
@@ -36,6 +40,7 @@ type mount struct {
 	site *site
 	kind mountKind
 	work string // the local path of workDir
+	key  string // the access key of a member
 }
 
 func (s *site) addClient(kind mountKind, program string) *mount {
@@ -46,6 +51,12 @@ func (s *site) addClient(kind mountKind, program string) *mount {
 			must(s.t, os.Mkdir(dir, 0o700))
 			must(s.t, unix.Mount("none", dir, "tmpfs", unix.MS_RDONLY, ""))
 		}
+	case memberMount:
+		leader := s.leader()
+		key := runJSON[api.UserCreated](leader.machine, "user", "create", "member", "--uid", fmt.Sprint(userID), "--gid", fmt.Sprint(groupID), "--policy", "readwrite").Key
+		leader.run("quota", "set", workDir, "--bytes", "1TiB")
+		m.key = key.ID
+		must(s.t, os.WriteFile(m.Path("secret"), []byte(key.Secret), 0o600))
 	case laptopMount:
 		leader := s.leader()
 		m.run("connect", runJSON[api.PairingCode](leader.machine, "pair", "admin").Code, leader.address, "--no-login", "--dir", m.mountPoint())
@@ -58,7 +69,19 @@ func (s *site) addClient(kind mountKind, program string) *mount {
 func (m *mount) mountPoint() string { return m.Path("mnt") }
 
 // admitsOthers reports whether a user who is not root can reach the mount.
-func (m *mount) admitsOthers() bool { return m.kind != laptopMount }
+func (m *mount) admitsOthers() bool { return m.kind != laptopMount && m.kind != memberMount }
+
+// checkOwner checks that a file belongs to the owner of the sources. A member's mount shows that as its local user, root.
+func (m *mount) checkOwner(info fs.FileInfo) error {
+	uid, gid := uint32(userID), uint32(groupID)
+	if m.kind == memberMount {
+		uid, gid = 0, 0
+	}
+	if st := info.Sys().(*syscall.Stat_t); st.Uid != uid || st.Gid != gid {
+		return fmt.Errorf("the owner is %d:%d, want %d:%d", st.Uid, st.Gid, uid, gid)
+	}
+	return nil
+}
 
 // start starts the machine's server, mount or plugin as at boot, and waits for the mount.
 func (m *mount) start() {
@@ -73,6 +96,8 @@ func (m *mount) boot() {
 		m.launch("serve", "--config", m.Path("strake.toml"), "--mount", m.mountPoint())
 	case remoteMount, noSpoolMount:
 		m.launch(append([]string{"mount", m.mountPoint(), "--foreground"}, m.site.serverFlags()...)...)
+	case memberMount:
+		m.launch(append([]string{"mount", m.mountPoint(), "--foreground", "--user", m.key, "--secret-file", m.Path("secret")}, m.site.addressFlags()...)...)
 	case observerMount:
 		m.launch(append([]string{"mount", m.mountPoint(), "--foreground", "-o", "nodirleases"}, m.site.serverFlags()...)...)
 	case laptopMount:

@@ -32,14 +32,14 @@ func (j *job) check(through *mount) error {
 	dir := filepath.Join(through.work, j.dir)
 	var errs []error
 	for _, f := range j.files {
-		if err := j.checkFile(f, filepath.Join(dir, f.path)); err != nil {
+		if err := j.checkFile(through, f, filepath.Join(dir, f.path)); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", f.path, err))
 		}
 	}
-	return errors.Join(append(errs, j.checkNames(dir))...)
+	return errors.Join(append(errs, j.checkNames(through, dir))...)
 }
 
-func (j *job) checkFile(f *file, path string) error {
+func (j *job) checkFile(through *mount, f *file, path string) error {
 	err := checkContent(path, f.data)
 	if !j.promised(f) {
 		if err == nil || f.old == nil {
@@ -53,7 +53,7 @@ func (j *job) checkFile(f *file, path string) error {
 	if j.complained(f) {
 		return nil // mv only warns about attributes that it cannot set
 	}
-	return j.checkAttributes(f, path)
+	return j.checkAttributes(through, f, path)
 }
 
 // checkOldVersion checks a file whose new version has not arrived, and need not.
@@ -73,7 +73,7 @@ func (j *job) checkOldVersion(f *file, path string) error {
 	return fmt.Errorf("neither the old nor the new version is there: %w", err)
 }
 
-func (j *job) checkAttributes(f *file, path string) error {
+func (j *job) checkAttributes(through *mount, f *file, path string) error {
 	info, err := os.Lstat(path)
 	if err != nil {
 		return err
@@ -89,13 +89,13 @@ func (j *job) checkAttributes(f *file, path string) error {
 		return fmt.Errorf("the mtime is %v, before the program began", mtime)
 	}
 	if j.preserves || j.asUser || f.old != nil {
-		return checkOwner(info)
+		return through.checkOwner(info)
 	}
 	return nil
 }
 
 // checkNames looks for files that nobody has asked for, and at the directories.
-func (j *job) checkNames(dir string) error {
+func (j *job) checkNames(through *mount, dir string) error {
 	tidy := j.err == nil && j.stderr.Len() == 0 && !j.crashed // otherwise the program may leave temporary files and modes
 	var errs []error
 	err := fs.WalkDir(os.DirFS(dir), ".", func(path string, entry fs.DirEntry, err error) error {
@@ -106,7 +106,7 @@ func (j *job) checkNames(dir string) error {
 			errs = append(errs, fmt.Errorf("%s: a conflict copy, though nobody else wrote", path))
 		case !tidy:
 		case entry.IsDir():
-			if err := j.checkDir(entry); err != nil {
+			if err := j.checkDir(through, entry); err != nil {
 				errs = append(errs, fmt.Errorf("%s: %w", path, err))
 			}
 		case !slices.ContainsFunc(j.files, func(f *file) bool { return f.path == path }):
@@ -117,7 +117,7 @@ func (j *job) checkNames(dir string) error {
 	return errors.Join(append(errs, err)...)
 }
 
-func (j *job) checkDir(entry fs.DirEntry) error {
+func (j *job) checkDir(through *mount, entry fs.DirEntry) error {
 	info, err := entry.Info()
 	if err != nil {
 		return err
@@ -126,7 +126,7 @@ func (j *job) checkDir(entry fs.DirEntry) error {
 		return fmt.Errorf("the mode is %v", info.Mode())
 	}
 	if j.preserves || j.asUser {
-		return checkOwner(info)
+		return through.checkOwner(info)
 	}
 	return nil
 }

@@ -123,12 +123,16 @@ func (s *site) addBucket() (url string) {
 
 // serverFlags let a command on a client reach the site.
 func (s *site) serverFlags() []string {
+	return append(s.addressFlags(), "--token-file", s.nodes[0].data()+"/token")
+}
+
+// addressFlags are serverFlags without a credential.
+func (s *site) addressFlags() []string {
 	var urls []string
 	for _, node := range s.nodes {
 		urls = append(urls, "https://"+node.address+":7420")
 	}
-	data := s.nodes[0].data()
-	return []string{"--server", strings.Join(urls, ","), "--token-file", data + "/token", "--ca", data + "/tls/ca.pem"}
+	return []string{"--server", strings.Join(urls, ","), "--ca", s.nodes[0].data() + "/tls/ca.pem"}
 }
 
 // findLeader returns the node that says that it leads, and its view of the cluster.

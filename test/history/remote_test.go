@@ -144,13 +144,13 @@ func (h *home) dialNear(context.Context) (net.Conn, error) {
 }
 
 // client connects a client, near or from elsewhere.
-func (h *home) client(name string) *remote.FS {
+func (h *home) client(name string, dirLeases bool) *remote.FS {
 	h.Helper()
 	dial := h.dial
 	if h.near = !h.near; h.near {
 		dial = h.dialNear
 	}
-	fs, err := remote.Open(context.Background(), remote.Options{Dial: dial, Host: name, SinceBoot: func() time.Duration { return time.Hour + time.Since(began) }})
+	fs, err := remote.Open(context.Background(), remote.Options{Dial: dial, Host: name, DirLeases: dirLeases, SinceBoot: func() time.Duration { return time.Hour + time.Since(began) }})
 	if err != nil {
 		h.Fatal(err)
 	}
@@ -176,7 +176,7 @@ func TestRemoteShares(t *testing.T) {
 	defer cancel()
 	var work sync.WaitGroup
 	for i := range sharers {
-		fs := h.client(fmt.Sprint("client", i))
+		fs := h.client(fmt.Sprint("client", i), false)
 		work.Go(func() {
 			s := &sharer{ctx: ctx, fs: fs, name: fmt.Sprint(i)}
 			for n := range rounds {
@@ -295,7 +295,7 @@ func TestRemoteLosesNothing(t *testing.T) {
 	defer cancel()
 	var work sync.WaitGroup
 	for i := range clients {
-		fs := h.client(fmt.Sprint("client", i))
+		fs := h.client(fmt.Sprint("client", i), i >= clients/2)
 		a, err := fs.Mknod(ctx, fsapi.Root, fsapi.RootIno, fmt.Sprint("client", i), vfs.NewNode{Type: fsapi.TypeDirectory, Mode: 0o755})
 		if err != nil {
 			t.Fatal(err)
@@ -324,7 +324,7 @@ func TestRemoteSetuid(t *testing.T) {
 	h := newHome(t, 9)
 	h.start()
 	ctx := t.Context()
-	fs := h.client("client")
+	fs := h.client("client", false)
 	a, f, err := fs.Create(ctx, fsapi.Root, fsapi.RootIno, "program", vfs.NewNode{Mode: 0o4777}, vfs.OpenRead|vfs.OpenWrite)
 	h.ok(err)
 	h.ok(f.Close())

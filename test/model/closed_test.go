@@ -62,15 +62,28 @@ func crash(w *world, m *machine) error {
 // crashed ("kill"), or because another client wants to "look". All files must arrive, and no conflict copy (D33).
 func lateClient(w *world, s step) error {
 	const old, newDir = inboxDir + "/old", inboxDir + "/new"
+	var oldFiles []string
+	for i := range 8 {
+		oldFiles = append(oldFiles, fmt.Sprint(inboxDir, "/folder/", i))
+	}
 	m := w.doors[s.door].(*mount)
 	leader, err := w.leader()
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(w.mkdirAll(inboxDir), store(w, "rest", old, w.freshContent()), syncAll(w)); err != nil {
+	if err := errors.Join(w.mkdirAll(inboxDir+"/folder"), store(w, "rest", old, w.freshContent())); err != nil {
 		return err
 	}
 	want := map[string][]byte{old: w.freshContent(), inboxDir + "/other": w.freshContent(), newDir + "/large": w.freshContent(), newDir + "/small": []byte("small")}
+	for _, p := range oldFiles {
+		if err := store(w, "rest", p, []byte(p)); err != nil {
+			return err
+		}
+	}
+	if err := syncAll(w); err != nil {
+		return err
+	}
+	time.Sleep(2 * time.Second) // a mount leases no directory that another client has just changed
 	if err := m.at(newDir, func(local string) error { return os.Mkdir(local, 0o755) }); err != nil {
 		return err
 	}
@@ -78,6 +91,10 @@ func lateClient(w *world, s step) error {
 		if err := m.create(p, want[p], false); err != nil {
 			return err
 		}
+	}
+
+	if err := replaceOldFiles(m, oldFiles, want); err != nil {
+		return err
 	}
 
 	if err := m.client.Signal(syscall.SIGSTOP); err != nil {
@@ -106,6 +123,17 @@ func lateClient(w *world, s step) error {
 		return violated("closed file", "all files have arrived, but fsync fails: %v", err)
 	}
 	return errors.Join(checkInbox(w, want), removeTree(w, inboxDir), readAllVolumes(w))
+}
+
+// replaceOldFiles removes the last of some files and renames new versions over the others, which it adds to want.
+func replaceOldFiles(m *mount, paths []string, want map[string][]byte) error {
+	for _, p := range paths[:len(paths)-1] {
+		want[p] = []byte("new " + p)
+		if err := errors.Join(m.create(p+".new", want[p], false), os.Rename(m.dir()+p+".new", m.dir()+p)); err != nil {
+			return err
+		}
+	}
+	return m.remove(paths[len(paths)-1])
 }
 
 // crashInOutage takes the bucket away in the middle of a copy to the server's own mount, and kills the server later. Each file
