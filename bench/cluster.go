@@ -20,7 +20,7 @@ func clusterGroups() []group {
 		{name: "voters", run: namesAndSyncs("voters"), pair: votersPair, measures: namesMeasures("voters", "three voters against one server")},
 		{name: "creates", run: creates, pair: createsPair, measures: []measure{
 			{name: "creates-new", what: "empty files made by one program in a new directory, three voters against a local mount", unit: "files/s", min: 0.5},
-			{name: "creates-old", what: "the same in an older directory, of which the mount has no lease", unit: "files/s"},
+			{name: "creates-old", what: "the same in an older directory", unit: "files/s"},
 			{name: "creates-old-16", what: "the same by 16 mounts in that one directory, against 16 programs at the local mount", unit: "files/s"},
 		}},
 		{name: "clients", run: namesAndSyncs("clients"), pair: clientsPair, measures: namesMeasures("clients", "four mounts of one server against one mount")},

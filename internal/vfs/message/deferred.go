@@ -158,12 +158,13 @@ func deferredChange(c *Coder, p *DeferredChange) {
 	num(c, &p.Flags)
 	num(c, &p.Handle)
 	setAttr(c, &p.Set)
-	signed(c, &p.Off)
+	if p.Kind == DeferReplace { // in the place of Off, since a change cannot grow
+		num(c, &p.Replaced)
+	} else {
+		signed(c, &p.Off)
+	}
 	octets(c, &p.Bytes)
 	writeSeq(c, &p.Data)
-	if p.Kind == DeferReplace { // the other kinds are older, and cannot grow
-		num(c, &p.Replaced)
-	}
 }
 
 // Deferred is a batch of changes to apply in order. A client has one in flight at a time, and resends it unchanged.

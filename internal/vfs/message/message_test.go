@@ -56,9 +56,9 @@ func fill(v reflect.Value, r *rand.Rand) {
 			c := v.FieldByName("Cred").Addr().Interface().(*fsapi.Cred)
 			c.Client, c.NoWait, c.Account = 0, false, 0
 		}
-		if c, ok := v.Addr().Interface().(*DeferredChange); ok { // only one kind has Replaced
+		if c, ok := v.Addr().Interface().(*DeferredChange); ok { // it has either Replaced or Off
 			if r.IntN(2) == 0 || c.Kind == DeferReplace {
-				c.Kind = DeferReplace
+				c.Kind, c.Off = DeferReplace, 0
 			} else {
 				c.Replaced = 0
 			}

@@ -191,6 +191,8 @@ func (c *cache) apply(m *fsapi.Change) {
 	case fsapi.ChangeRemove, fsapi.ChangeRename:
 		c.noteMovedLocked(m.Dir, m.Name)
 		c.noteMovedLocked(m.FromDir, m.From)
+	case fsapi.ChangeLeased: // a pass would only recall the lease; its changes are reported later
+		return
 	case fsapi.ChangeUnknown:
 		c.allDirty = true
 		chans.Wake(c.wakeup)

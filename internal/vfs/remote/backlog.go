@@ -192,7 +192,11 @@ func (d *dirLease) prepareRelease() bool {
 	due := d.releasePending && len(d.backlog.list) == 0
 	d.mu.Unlock()
 	if due {
-		promoteAll(d.fs.ctx, d.fs.cachedOpens.withoutData())
+		ctx, cancel := context.WithTimeout(d.fs.ctx, leaseIdle) // a recall may be waiting
+		defer cancel()
+		forEachParallel(d.fs.cachedOpens.withoutData(), func(g *cachedOpen) {
+			_, _ = g.promote(ctx) // the handle's next use tries again
+		})
 	}
 	return due
 }

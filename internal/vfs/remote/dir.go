@@ -157,6 +157,9 @@ func (d *dir) fetch(ctx context.Context, cookie uint64, attrs bool, limit uint32
 		q.Handle = d.handle
 	}
 	m, err := fs.readDir(ctx, d.ino, q)
+	if errors.Is(err, fsapi.BadHandle) && q.Dir != 0 && !fs.has(message.FeatureListings) { // an older server has taken over
+		return d.fetch(ctx, cookie, attrs, limit, read)
+	}
 	if err != nil {
 		return page{}, err
 	}

@@ -107,6 +107,9 @@ func openFile(ctx context.Context, fs *FS, c *fsapi.Cred, ino fsapi.Ino, flags v
 		return nil, 0, err
 	}
 	if flags&vfs.OpenTrunc != 0 {
+		if err := fs.dirLease.flushAll(ctx); err != nil { // it may have a backup of what the truncation destroys
+			return nil, 0, err
+		}
 		err = fs.nfsClients.retryDuringRecall(ctx, fs, c, ino, func() (err error) {
 			f, n, err = fs.openAtServer(ctx, c, ino, flags, first)
 			return err
