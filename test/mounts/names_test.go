@@ -12,6 +12,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -54,6 +55,30 @@ func TestNames(t *testing.T) {
 			must(t, use(filepath.Join(theirs, "299")))
 			write(theirs)(t, "0")
 			must(t, use(filepath.Join(mine, "0")))
+		}
+	})
+	t.Run("leased old directory", func(t *testing.T) { // the other kernel has cached its names before the lease
+		for n, other := range []string{r.local[0], r.remote[0]} {
+			name := fmt.Sprint("old", n)
+			mine, theirs := filepath.Join(r.remote[1], name), filepath.Join(other, name)
+			time.Sleep(time.Duration(n) * 1500 * time.Millisecond) // a recall pauses the mount's leases
+			must(t, os.Mkdir(filepath.Join(r.local[1], name), 0o755))
+			write(filepath.Join(r.local[1], name))(t, "before")
+			r.run("flush")
+			exists := func(name string) bool {
+				_, err := os.Stat(filepath.Join(theirs, name))
+				return err == nil
+			}
+			if !exists("before") || exists("after") {
+				t.Fatal("the directory is not as it was made")
+			}
+			for n := range 20 {
+				write(mine)(t, fmt.Sprint(n))
+			}
+			must(t, os.Rename(filepath.Join(mine, "before"), filepath.Join(mine, "after")))
+			if after, before := exists("after"), exists("before"); before || !after {
+				t.Errorf("after the rename %s finds the old name: %v, the new name: %v", other, before, after)
+			}
 		}
 	})
 	t.Run("refused write", func(t *testing.T) {
