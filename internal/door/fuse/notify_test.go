@@ -176,6 +176,31 @@ func TestOpenWaitsForInvalidation(t *testing.T) {
 	})
 }
 
+// TestAttributesWaitAfterLease is K7.
+func TestAttributesWaitAfterLease(t *testing.T) {
+	withInvalidator(t, func(v *invalidator, l *listener) {
+		dir := &fsapi.Attr{Ino: 7, Type: fsapi.TypeDirectory}
+		v.history.noteInode(dir.Ino)
+		v.changed(fsapi.Change{Kind: fsapi.ChangeLeased, Ino: dir.Ino, Type: dir.Type})
+		synctest.Wait()
+		if heard := l.take(); !slices.Equal(heard, []string{"inode 7 -1 0"}) {
+			t.Errorf("at the lease the kernel heard %q", heard)
+		}
+		for _, waits := range []bool{true, false} { // only the reply that has recalled the lease
+			busy := make(chan struct{})
+			l.busy = busy
+			v.changed(fsapi.Change{Kind: fsapi.ChangeRemove, Ino: 8, Dir: dir.Ino, Name: "f"})
+			time.AfterFunc(time.Millisecond, func() { close(busy) })
+			v.awaitRecall(dir)
+			if heard := l.take(); slices.Contains(heard, "entry 7 f") != waits {
+				t.Errorf("before the reply the kernel heard %q", heard)
+			}
+			time.Sleep(time.Second)
+			l.take()
+		}
+	})
+}
+
 // TestTooManyInvalidations is K3.
 func TestTooManyInvalidations(t *testing.T) {
 	withInvalidator(t, func(v *invalidator, l *listener) {

@@ -118,6 +118,41 @@ func TestAwaitDurableSyncsAnInodeLoadedByLookup(t *testing.T) {
 	}
 }
 
+// D9: a lookup waits for what its result depends on, and not for the creation of other names.
+func TestAwaitLookup(t *testing.T) {
+	base, err := mem.Open(mem.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := newRig(t, rigOptions{engine: &lazyEngine{Engine: base}, options: idle})
+	r.mkdir("/d")
+	dir := r.path("/d").Ino
+	create := func(name string) {
+		_, err := r.fs.Mknod(r.ctx, fsapi.Root, dir, name, vfs.NewNode{Type: fsapi.TypeDirectory})
+		r.ok(err)
+	}
+	waits := func(what string, found fsapi.Ino, want bool) {
+		t.Helper()
+		r.ok(r.fs.AwaitLookup(r.ctx, dir, found))
+		if got := r.meta.IsDurable(r.meta.LastSeq()); got != want {
+			t.Errorf("%s: waited: %v", what, got)
+		}
+	}
+	create("old")
+	waits("in a directory that is not durable", 0, true)
+	create("a")
+	create("b")
+	waits("a missing name", 0, false)
+	waits("an old name", r.path("/d/old").Ino, false)
+	waits("a new name", r.path("/d/b").Ino, true)
+	r.ok(r.fs.Rmdir(r.ctx, fsapi.Root, dir, "a"))
+	create("c")
+	waits("a removed name", 0, true)
+	r.ok(r.fs.Rename(r.ctx, fsapi.Root, dir, "b", fsapi.RootIno, "b", 0))
+	create("e")
+	waits("a name that has moved away", 0, true)
+}
+
 // Loading an inode that is durable needs no sync, even if changes of others are not.
 func TestLoadedInodeIsDurableBesideAWriter(t *testing.T) {
 	base, err := mem.Open(mem.Options{})

@@ -75,15 +75,16 @@ func TestIdleLeaderIsReplacedAndConfirmsNothing(t *testing.T) {
 		time.Sleep(5*time.Second + 50*time.Millisecond)
 		l := g.leader(0)
 		g.site.wires.cut.Store(uint64(l.node.opts.ID))
-		confirmed := make(chan error, 1)
+		confirmed := make(chan error, 2)
 		go func() { confirmed <- l.Confirm(context.Background()) }()
+		go func() { confirmed <- l.BeginRead()(context.Background()) }()
 		time.Sleep(2500 * time.Millisecond)
 		for id, n := range g.nodes {
 			if n != l.node && n.Status().Leader == l.node.opts.ID {
 				g.t.Errorf("node %d still waits for the leader", id)
 			}
 		}
-		if <-confirmed == nil {
+		if first, second := <-confirmed, <-confirmed; first == nil || second == nil {
 			g.t.Error("a leader that is cut off has confirmed a read")
 		}
 		g.leader(l.node.opts.ID)
