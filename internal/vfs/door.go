@@ -15,10 +15,13 @@ import (
 // S3 versioning can move two kinds of directories without a Change, so no caller gets them from a cache:
 // VersionsName, and a deleted directory that is kept for its noncurrent versions, which has a nonzero Rdev.
 func Cacheable(c *fsapi.Cred, name string, a *fsapi.Attr, err error) bool {
+	if name == VersionsName { // listings leave it out, so that a complete one does not prove it missing either
+		return false
+	}
 	if err != nil || a.Type != fsapi.TypeDirectory {
 		return c.Door.Role != fsapi.RoleVersionOwner && c.Door.Name != "rest" && c.Door.Name != "webdav"
 	}
-	return a.Rdev == 0 && name != VersionsName
+	return a.Rdev == 0
 }
 
 // DoorDisplayName returns a door's name for display. It strips the session prefix from a door of another node, but not

@@ -7,11 +7,17 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
-// MayChangeAllBelow reports whether the principal may create, rename and remove any name in a directory, whatever it is called, and
+// MayListAll reports whether a listing of a directory has all its entries, without a check of each.
+func (v *View) MayListAll(ctx context.Context, dir fsapi.Ino) bool {
+	d, path, _, err := v.beginInode(ctx, dir)
+	return err == nil && d.allow(path, true, ListBucket) == nil
+}
+
+// MayChangeAllBelow reports whether the principal may list a directory, and create, rename and remove any name in it, and
 // likewise in the directories that it creates there. The names of S3's internal files are the exception. It returns false when in doubt.
 func (v *View) MayChangeAllBelow(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino) bool {
 	d, path, _, err := v.beginInode(ctx, dir)
-	if err != nil || d.Confined() && dir == fsapi.RootIno {
+	if err != nil || d.Confined() && dir == fsapi.RootIno || d.allow(path, true, ListBucket) != nil {
 		return false
 	}
 	// Only a wildcard at the end of a pattern matches both of these.

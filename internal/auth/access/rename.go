@@ -18,7 +18,9 @@ func (v *View) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, fro
 	if err != nil {
 		return err
 	}
-	if _, temp := v.temp(from); !temp { // uploads need not wait for each other
+	// Uploads need not wait for each other. Nor does a mount's deferred rename of a file within its directory, which crosses
+	// no share: the holder of the lock may be waiting for it.
+	if _, temp := v.temp(from); !temp && (fromDir != toDir || vfs.RecallModeOf(ctx) != vfs.RecallExempt) {
 		unlock, err := d.lockNames()
 		if err != nil {
 			return err

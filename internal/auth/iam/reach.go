@@ -109,6 +109,9 @@ func (who *Identity) DeniesPartOf(prefix string, bucket *Document) bool {
 			if !d.appliesTo(s, who) || !s.onObjects() {
 				continue
 			}
+			if slices.ContainsFunc(s.conditions, func(c condition) bool { return strings.HasPrefix(c.key, "s3:existingobjecttag/") }) {
+				return true
+			}
 			restricts := !s.allow || s.resources.not
 			if restricts && slices.ContainsFunc(s.resources.list, func(p string) bool { return splits(who, p, arnPrefix+prefix) }) {
 				return true

@@ -186,7 +186,7 @@ func (b *deferredBatch) changeName(ctx context.Context, cred *fsapi.Cred, c *mes
 	fs := b.s.fs()
 	expect := func(dir fsapi.Ino, name string, ino fsapi.Ino) error {
 		a, err := fs.Lookup(ctx, cred, dir, name)
-		if err == nil && a.Ino != ino {
+		if err == nil && (a.Ino != ino || (a.Type == fsapi.TypeDirectory) != (c.Kind == message.DeferRmdir)) {
 			return fsapi.Errorf(fsapi.Conflict, "%q in directory %d is not the file that the client has changed", name, dir)
 		}
 		return err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/hmac"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -94,6 +95,14 @@ func (l *dirLease) grant(ctx context.Context, dir fsapi.Ino, n int) fsapi.Ino {
 	return l.s.vol.Local.GrantLease(ctx, &l.holder, dir, n)
 }
 
+// hasOlderMount reports whether the volume is mounted by a release that does not know fsapi.ChangeLeased. Its kernel could use a
+// name for a moment after the recall.
+func (s *session) hasOlderMount() bool {
+	return slices.ContainsFunc(s.srv.allSessions(), func(o *session) bool {
+		return o.vol.ID == s.vol.ID && o.changes.quietDoor != "" && o.leases.isEnabled() && !o.dirLease.knowsTerms.Load()
+	})
+}
+
 // maxLeasedAttrs is how many entries of a leased directory come with their attributes.
 const maxLeasedAttrs = 4096
 
@@ -102,7 +111,7 @@ const maxLeasedAttrs = 4096
 func leaseDir(ctx context.Context, s *session, q *message.LeaseDir) (message.Message, error) {
 	l, c, m := &s.dirLease, s.localCred(q.Cred, fsapi.Call{}), &message.LeasedDir{}
 	ctx = vfs.WithRecallMode(ctx, vfs.RecallNothing)
-	if !l.mayGrow() || s.changes.contended(q.Dir) || !l.hasRightsBelow(ctx, c, q.Dir) {
+	if !l.mayGrow() || s.changes.contended(q.Dir) || s.hasOlderMount() || !l.hasRightsBelow(ctx, c, q.Dir) {
 		return m, nil
 	}
 	_ = s.withLease(true, func(grant func(...fsapi.Ino)) error {

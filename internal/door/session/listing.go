@@ -30,6 +30,9 @@ const (
 func readDir(ctx context.Context, s *session, req *message.ReadDir) (_ message.Message, err error) {
 	if req.Prefetch {
 		ctx, req.Cred.NoAtime = vfs.WithRecallMode(ctx, vfs.RecallNothing), true
+		if v := s.rights.Load().view; v != nil && !v.MayListAll(ctx, req.Dir) { // an entry whose check meets a lease would be left out
+			return nil, fsapi.Errorf(fsapi.Busy, "directory %d is listed only on demand", req.Dir)
+		}
 	}
 	var d vfs.Dir
 	if req.Dir == 0 {
@@ -57,6 +60,7 @@ func readDir(ctx context.Context, s *session, req *message.ReadDir) (_ message.M
 		})
 		if req.Dir != 0 && req.WantLease && err == nil { // a handle may have buffered its entries before the lease
 			out.Xattrs, inos = xattrsOfEntries(ctx, s, out.List), append(inos, req.Dir)
+			out.Unannounced = s.vol.Local.InHistory(ctx, req.Dir)
 		}
 		grant(inos...) // "." is the directory
 		return err

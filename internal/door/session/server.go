@@ -69,6 +69,7 @@ type Backend interface {
 	SyncSessionWrites(ctx context.Context) error
 	ReportLoss(ctx context.Context, ino fsapi.Ino, last fsapi.ContentVersion, since time.Time, ranges []vfs.StagedRange) error
 	Migrating() bool
+	InHistory(ctx context.Context, dir fsapi.Ino) bool
 	Locate(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags, q vfs.LocateRequest) (l vfs.Layout, ok bool, err error)
 	StageWrite(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, appends bool, p vfs.StagedWrite) (off int64, ok bool, err error)
 

@@ -411,3 +411,14 @@ func (h *dirHandle) Close() error {
 	h.n.unpin()
 	return nil
 }
+
+// InHistory reports whether a directory holds old S3 versions, whose changes the watchers do not get. It returns true on any error.
+func (fs *FS) InHistory(ctx context.Context, dir fsapi.Ino) bool {
+	d, err := fs.names.pinNode(ctx, dir)
+	if err != nil {
+		return true
+	}
+	defer d.unpin()
+	z, err := fs.inherited.zoneOf(ctx, d)
+	return err != nil || z.inHistory
+}

@@ -214,7 +214,7 @@ func (fs *FS) Readlink(ctx context.Context, ino fsapi.Ino) (string, error) {
 	return target, nil
 }
 
-// Parent implements vfs.FS.
+// Parent implements vfs.FS. It recalls no directory lease, since traces and events ask for it: a name may lack a deferred rename.
 func (fs *FS) Parent(ctx context.Context, ino fsapi.Ino) (fsapi.Ino, string, error) {
 	if ino >= fsapi.FirstSnapshotIno {
 		return fs.snapshotView().parent(ctx, ino)

@@ -41,6 +41,8 @@ type Entries struct {
 	Values []*[]byte
 	// Xattrs is parallel to List, for ReadDir.Dir under a lease. An element is nil if it could not be read.
 	Xattrs []*Xattrs
+	// Unannounced says that the directory changes without notices, so that its listing must not be cached.
+	Unannounced bool
 }
 
 // Fields implements Message.
@@ -49,6 +51,7 @@ func (m *Entries) Fields(c *Coder) {
 	flag(c, &m.End)
 	xattrValues(c, &m.Values)
 	list(c, &m.Xattrs, optionalXattrs)
+	flag(c, &m.Unannounced)
 }
 
 // Xattrs are the extended attributes of an inode, as listxattr(2) shows them to the superuser. It is the reply to OpXattrs.

@@ -29,7 +29,7 @@ type replay struct {
 	onEnd func(*delivery, error)
 
 	byIno       map[fsapi.Ino]*delivery
-	byNewName   map[vfs.HardLink]*delivery // the files that the batch creates or renames
+	byNewName   map[vfs.HardLink]*delivery // what the batch creates or renames
 	interrupted atomic.Pointer[error]      // the server was lost, so later steps would build on unknown results
 
 	stagingMu sync.Mutex
@@ -50,8 +50,10 @@ type delivery struct {
 	ended     bool
 	failure   error // with which it has ended
 
-	successor *delivery // that takes the name of a removed file: see replace.go
-	replaced  bool      // it has
+	// For a removed file: see removal.go.
+	removeLast bool
+	successor  *delivery // that takes its name
+	replaced   bool      // it has
 
 	// The outcome.
 	lacksWrites bool      // the inode has not got the entry's content
@@ -83,10 +85,11 @@ func (r *replay) run() error {
 	r.removeDirs(childrenFirst) // renames have emptied more
 	r.step(all, 1, (*delivery).makeDir)
 	r.step(all, parallelDeliveries, (*delivery).makeFile)
-	r.step(childrenFirst, 1, (*delivery).finishDir)
-	for _, d := range all { // also after an interruption: the next attempt would not know the successor
+	for _, d := range all { // also after an interruption: the next attempt would not know what has failed
 		d.finishReplaced()
 	}
+	r.removeLast(all, childrenFirst)
+	r.step(childrenFirst, 1, (*delivery).finishDir)
 	if err := r.interrupted.Load(); err != nil {
 		return *err
 	}
@@ -112,7 +115,7 @@ func (r *replay) step(all []*delivery, parallel int, do func(*delivery) (done bo
 	for range parallel {
 		workers.Go(func() {
 			for n := taken.Add(1); n <= int64(len(all)) && r.interrupted.Load() == nil; n = taken.Add(1) {
-				if d := all[n-1]; !d.ended && d.successor == nil {
+				if d := all[n-1]; !d.ended && d.successor == nil && !d.removeLast {
 					d.endStep(do(d))
 				}
 			}
@@ -126,9 +129,13 @@ func (d *delivery) endStep(done bool, err error) {
 	if err != nil && d.isInterruption(err) {
 		d.interrupted.Store(&err)
 	} else if err != nil || done {
-		d.ended, d.failure = true, err
-		d.onEnd(d, err)
+		d.end(err)
 	}
+}
+
+func (d *delivery) end(err error) {
+	d.ended, d.failure = true, err
+	d.onEnd(d, err)
 }
 
 // isInterruption reports whether err is about the whole session, whose refusal may be lifted, and not about one entry.
@@ -183,11 +190,8 @@ func (d *delivery) updateExisting() (done bool, err error) {
 		if err != nil {
 			return false, err
 		}
-		if at != nil && d.yieldName(*at) {
-			return false, nil
-		}
 		if at != nil { // else the server has made the removal, and the file lives on under another name
-			return true, d.unlink()
+			return d.beginRemoval()
 		}
 	}
 	if err := d.applyContent(); errors.Is(err, errNeedsTurn) {
@@ -197,7 +201,7 @@ func (d *delivery) updateExisting() (done bool, err error) {
 		return false, err
 	}
 	if d.Removed {
-		return true, d.unlink()
+		return d.beginRemoval()
 	}
 	return !d.renames(), nil
 }

@@ -31,25 +31,30 @@ func (d *delivery) unlink() error {
 	if at == nil {
 		return err
 	}
-	a, op := d.existing, vfs.Op{Kind: vfs.OpRemove, IfIno: d.Ino}
-	if a.Type == fsapi.TypeRegular && a.Nlink == 1 {
-		if d.hasForeignContent() {
-			d.drop("was not removed: it was changed on the server meanwhile")
-			return nil
-		}
-		op.IfChange = a.Change // the call may wait out another outage
+	if d.hasForeignContent() {
+		d.drop("was not removed: it was changed on the server meanwhile")
+		return nil
 	}
-	d.lacksWrites = d.lacksWrites || a.Nlink == 1 && d.changesContent()
-	if err = d.removeDurably(at, op); errors.Is(err, fsapi.Precondition) || gone(err) {
+	d.lacksWrites = d.lacksWrites || d.existing.Nlink == 1 && d.changesContent()
+	if err = d.removeDurably(at, d.removal()); errors.Is(err, fsapi.Precondition) || gone(err) {
 		return d.errChanged()
 	}
 	return err
 }
 
-// hasForeignContent reports whether another client has written to the existing inode.
+// removal returns the operation that removes the existing inode's name, without its path.
+func (d *delivery) removal() vfs.Op {
+	op := vfs.Op{Kind: vfs.OpRemove, IfIno: d.Ino}
+	if a := d.existing; a.Type == fsapi.TypeRegular && a.Nlink == 1 {
+		op.IfChange = a.Change // the call may wait out another outage
+	}
+	return op
+}
+
+// hasForeignContent reports whether a removal would delete what another client has written.
 func (d *delivery) hasForeignContent() bool {
 	a := d.existing
-	return a.Type == fsapi.TypeRegular && a.Size > 0 && !d.Lineage.Includes(a)
+	return a.Type == fsapi.TypeRegular && a.Nlink == 1 && a.Size > 0 && !d.Lineage.Includes(a)
 }
 
 func (d *delivery) pathOf(at vfs.HardLink) (string, error) {

@@ -191,7 +191,7 @@ func TestListingFollowsChanges(t *testing.T) {
 			sees := func(names []string, ino fsapi.Ino, xattr string, has bool) {
 				t.Helper()
 				want, _ := r.local.Getxattr(ctx, fsapi.Root, ino, xattr) // compared with has below
-				for range 2 { // the second time without contention, and so from the cache
+				for range 2 {                                            // the second time without contention, and so from the cache
 					var got []string
 					for _, e := range r.list(fs, dir) {
 						got = append(got, e.Name)
@@ -216,6 +216,25 @@ func TestListingFollowsChanges(t *testing.T) {
 			r.ok(by.Rename(ctx, mounted, dir, "f", dir, "h", 0))
 			r.ok(by.Setxattr(ctx, mounted, dir, "user.a", []byte("a"), 0)) // the lease on the names has ended already
 			sees([]string{"g", "h"}, dir, "user.a", true)
+		}
+	})
+}
+
+// The old versions of a bucket are left out of its listing, and change without notices. A mount still finds them all.
+func TestListingOfVersions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, ctx := newRig(t), t.Context()
+		bucket, fs := r.mkdir(r.local, fsapi.RootIno, "bucket"), r.client(leasing)
+		r.ok(r.local.Setxattr(ctx, fsapi.Root, bucket, vfs.BucketXattr, []byte(`{"versioning":"Enabled"}`), 0))
+		for versions := range 4 {
+			r.ok(failure(r.settled().Batch(ctx, &fsapi.Cred{Door: fsapi.ParseDoor("rest")}, []vfs.Op{{Kind: vfs.OpPut, Path: "bucket/f", Data: fmt.Append(nil, versions)}})))
+			if time.Sleep(3 * time.Second); len(r.list(fs, bucket)) != 1 || versions == 0 {
+				continue
+			}
+			old, err := vfs.Walk(ctx, fs, mounted, "bucket/"+vfs.VersionsName+"/f", false)
+			if r.ok(err); len(r.list(fs, old.Ino)) != versions {
+				t.Errorf("%d of %d versions are listed", len(r.list(fs, old.Ino)), versions)
+			}
 		}
 	})
 }

@@ -75,11 +75,17 @@ func (d *dirLease) newChangeLocked(kind message.DeferredKind, c *fsapi.Cred, ino
 	return &deferredChange{DeferredChange: message.DeferredChange{Kind: kind, Cred: *c, At: at, Ino: ino}, since: d.lastUsed}
 }
 
+// reliesOnLock reports whether the caller may be working under a lock. It then defers no change in an old directory: after the loss
+// of the session, the spool would make that change under another client's lock (D13).
+func (d *dirLease) reliesOnLock(ctx context.Context) bool {
+	return !d.disabled() && len(d.fs.lockHolders.above(vfs.CallerOf(ctx).Pid, d.fs.o.DependsOnLock)) > 0
+}
+
 // entryLocked returns what has a name in a leased directory, or zero. ok is false if a change of that name cannot be deferred.
-// REQUIRES d.mu.
-func (d *dirLease) entryLocked(dir fsapi.Ino, name string) (e leasedName, ok bool) {
+// locked is reliesOnLock. REQUIRES d.mu.
+func (d *dirLease) entryLocked(dir fsapi.Ino, name string, locked bool) (e leasedName, ok bool) {
 	n := d.dirs[dir]
-	if n == nil {
+	if n == nil || locked && n.grant.old {
 		return e, false
 	}
 	e = n.names[name]
@@ -90,10 +96,10 @@ func (d *dirLease) entryLocked(dir fsapi.Ino, name string) (e leasedName, ok boo
 func (d *dirLease) setNameLocked(dir fsapi.Ino, name string, to leasedName, at time.Time) {
 	n := d.dirs[dir]
 	d.names -= len(n.names)
-	if n.names[name].isDir {
+	if n.names[name].isDir() {
 		n.attr.Nlink--
 	}
-	if to.isDir {
+	if to.isDir() {
 		n.attr.Nlink++
 	}
 	if n.names[name] = to; to.ino == 0 {
@@ -151,8 +157,9 @@ func (d *dirLease) mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name
 	if !deferrable(&n) {
 		return a, nil, false
 	}
+	locked := d.reliesOnLock(ctx)
 	if d.extendTo(ctx, c, dir); !d.lockForChange(ctx, c, dir, func() bool {
-		e, ok := d.entryLocked(dir, name)
+		e, ok := d.entryLocked(dir, name, locked)
 		return ok && e.ino == 0 && d.dirs[dir].grant.hasSpaceFor(c) && d.dirs[dir].depth < maxLeasedDepth && d.names < maxLeasedNames
 	}) {
 		return a, nil, false
@@ -164,9 +171,8 @@ func (d *dirLease) mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name
 	ch.Dir, ch.Name, ch.Node, ch.Flags, ch.inoRange = dir, name, n, flags&^vfs.OpenTrunc, d.inoRange
 	parent, user := d.dirs[dir], d.user()
 	a = newAttr(&ch.DeferredChange, user, &parent.attr)
-	isDir := n.Type == fsapi.TypeDirectory
-	d.setNameLocked(dir, name, leasedName{ino: a.Ino, isDir: isDir}, ch.At)
-	if isDir {
+	d.setNameLocked(dir, name, leasedName{ino: a.Ino, typ: n.Type}, ch.At)
+	if n.Type == fsapi.TypeDirectory {
 		made := d.addDirLocked(&a, message.DirName{Dir: dir, Name: name}, parent.grant)
 		made.depth, made.readOnly = parent.depth+1, user.locksOut(&a)
 	} else {
@@ -262,9 +268,10 @@ func (d *dirLease) setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s 
 		dir = ino
 	}
 	var n *leasedInode
+	locked := d.reliesOnLock(ctx)
 	if !d.lockForChange(ctx, c, dir, func() bool {
 		n = d.predictLocked(ino)
-		return n != nil && (n.names != nil) == (dir != 0) && d.maySetattr(n, s)
+		return n != nil && (n.names != nil) == (dir != 0) && (!locked || !n.grant.old) && d.maySetattr(n, s)
 	}) {
 		return fsapi.Attr{}, false
 	}
@@ -341,13 +348,13 @@ func (d *dirLease) remove(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, nam
 		return false
 	}
 	d.fs.cache.invalidate(ctx, ino, beforeUnlink)
-	isDir := kind == message.DeferRmdir
+	isDir, locked := kind == message.DeferRmdir, d.reliesOnLock(ctx)
 	if isDir {
 		d.extendTo(ctx, c, ino)
 	}
 	if !d.lockForChange(ctx, c, dir, func() bool {
-		e, ok := d.entryLocked(dir, name)
-		return ok && e.ino == ino && e.isDir == isDir && (!isDir || d.dirs[ino] != nil && len(d.dirs[ino].names) == 0)
+		e, ok := d.entryLocked(dir, name, locked)
+		return ok && e.ino == ino && e.isDir() == isDir && (!isDir || d.dirs[ino] != nil && len(d.dirs[ino].names) == 0)
 	}) {
 		return false
 	}
@@ -379,12 +386,14 @@ func (d *dirLease) rename(ctx context.Context, q *message.Rename) bool {
 		fs.cache.invalidate(ctx, replaced, beforeUnlink)
 	}
 	var moved leasedName
+	locked := d.reliesOnLock(ctx)
 	if fs.mayLackWrites() || !d.lockForChange(ctx, &q.Cred, q.ToDir, func() (ok bool) {
-		if moved, ok = d.entryLocked(q.FromDir, q.From); !ok || moved.ino == 0 || moved.isDir || moved.ino == replaced {
+		if moved, ok = d.entryLocked(q.FromDir, q.From, locked); !ok || moved.ino == 0 || moved.isDir() || moved.ino == replaced {
 			return false
 		}
-		target, ok := d.entryLocked(q.ToDir, q.To)
-		return ok && target == leasedName{ino: replaced} && d.hasSameRules(d.dirs[q.FromDir].grant, d.dirs[q.ToDir].grant)
+		target, ok := d.entryLocked(q.ToDir, q.To, locked)
+		canReplace := replaced == 0 || moved.typ == fsapi.TypeRegular && !target.isDir() // the spool must be able to, too
+		return ok && target.ino == replaced && canReplace && d.mayMoveLocked(q.FromDir, q.ToDir)
 	}) {
 		return false
 	}
@@ -408,9 +417,9 @@ func (d *dirLease) rename(ctx context.Context, q *message.Rename) bool {
 	return true
 }
 
-// hasSameRules reports whether no quota or share can refuse a move between two directories.
-func (d *dirLease) hasSameRules(from, to *dirGrant) bool {
-	return from.top == to.top || from.Quota == to.Quota && d.user() == nil
+// mayMoveLocked reports whether no quota or share can refuse or delay a move between two leased directories. REQUIRES d.mu.
+func (d *dirLease) mayMoveLocked(from, to fsapi.Ino) bool {
+	return from == to || d.dirs[from].grant.Quota == d.dirs[to].grant.Quota && d.user() == nil
 }
 
 // AwaitNames returns when Watch has reported this FS's deferred changes of the names in a directory.

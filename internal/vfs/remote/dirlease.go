@@ -67,6 +67,7 @@ type dirGrant struct {
 	vfs.LeaseTerms
 	top      fsapi.Ino // the directory
 	uid, gid uint32    // who asked
+	old      bool      // top was there before
 }
 
 // hasSpaceFor reports whether space is reserved for what c creates.
@@ -76,11 +77,13 @@ func (g *dirGrant) hasSpaceFor(c *fsapi.Cred) bool {
 
 // leasedName is an entry of a leased directory.
 type leasedName struct {
-	ino   fsapi.Ino
-	isDir bool
+	ino fsapi.Ino
+	typ fsapi.FileType
 	// foreign marks a file that is not under the lease, since it was in use. A subdirectory is under it if dirLease.dirs has it.
 	foreign bool
 }
+
+func (e leasedName) isDir() bool { return e.typ == fsapi.TypeDirectory }
 
 // Bounds of a lease.
 const (
@@ -333,7 +336,7 @@ func (d *dirLease) onGranted(c *directChange, cred *fsapi.Cred, m *message.Mknod
 	defer d.mu.Unlock()
 	if a := &m.Attr; d.acceptLocked(c) {
 		if d.noteNewLocked(a.Ino); !c.overlapsWith(a.Ino, c.entries[0]) {
-			d.addDirLocked(a, c.entries[0], &dirGrant{m.Terms, a.Ino, cred.Uid, cred.Gid})
+			d.addDirLocked(a, c.entries[0], &dirGrant{m.Terms, a.Ino, cred.Uid, cred.Gid, false})
 		}
 	}
 }

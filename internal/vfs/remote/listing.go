@@ -132,7 +132,7 @@ func (fs *FS) readDir(ctx context.Context, dir fsapi.Ino, q *message.ReadDir) (*
 	if err := fs.call(ctx, message.OpReadDir, q, &m); err != nil {
 		return nil, err
 	}
-	if q.WantLease {
+	if q.WantLease && !m.Unannounced {
 		fs.cache.fillListing(startSeq, dir, q, &m)
 	}
 	return &m, nil

@@ -94,6 +94,9 @@ func (d *dirLease) extendTo(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino) {
 	if d.disabled() || dir <= fsapi.RootIno || dir >= fsapi.FirstVirtualIno || !skipsPermissionCheck(c) || !fs.has(message.FeatureLeaseTerms) || fs.Unsaved.uncovered() {
 		return
 	}
+	if d.reliesOnLock(ctx) {
+		return
+	}
 	call := &directChange{wantsLease: true}
 	d.mu.Lock()
 	ask := d.dirs[dir] == nil && !fs.Contended(dir) && d.shouldAskLocked(dir)
@@ -127,7 +130,7 @@ func (d *dirLease) extendTo(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino) {
 
 // addOldDirLocked takes a directory into the lease, with its entries. REQUIRES d.mu.
 func (d *dirLease) addOldDirLocked(c *fsapi.Cred, m *message.LeasedDir) {
-	o, grant := &d.old, &dirGrant{m.Terms, m.Attr.Ino, c.Uid, c.Gid}
+	o, grant := &d.old, &dirGrant{m.Terms, m.Attr.Ino, c.Uid, c.Gid, true}
 	dir := d.addDirLocked(&m.Attr, m.Entry, grant)
 	if dir.xattrs = m.Xattrs; o.leased == nil {
 		o.leased = map[fsapi.Ino]oldInode{}
@@ -135,8 +138,7 @@ func (d *dirLease) addOldDirLocked(c *fsapi.Cred, m *message.LeasedDir) {
 	o.leased[m.Attr.Ino] = oldInode{grant, o.moves}
 	for i := range m.Entries.List {
 		e := &m.Entries.List[i]
-		isDir := e.Type == fsapi.TypeDirectory
-		if dir.names[e.Name] = (leasedName{e.Ino, isDir, !isDir && !m.Leased[i]}); m.Leased[i] {
+		if dir.names[e.Name] = (leasedName{e.Ino, e.Type, e.Type != fsapi.TypeDirectory && !m.Leased[i]}); m.Leased[i] {
 			o.leased[e.Ino] = oldInode{grant, o.moves}
 		}
 	}
