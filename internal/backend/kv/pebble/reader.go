@@ -1,6 +1,7 @@
 package pebble
 
 import (
+	"bytes"
 	"errors"
 	"io"
 	"sync/atomic"
@@ -78,6 +79,9 @@ type reader struct {
 	snapshot *sharedSnapshot
 	value    io.Closer        // of the last Get
 	it       *pebble.Iterator // an idle iterator for the next Scan, or nil
+	// bounded is the iterator whose bounds were set last, to [lower, upper).
+	bounded      *pebble.Iterator
+	lower, upper []byte
 }
 
 var _ kv.StoreReader = (*reader)(nil)
@@ -117,9 +121,6 @@ func (r *reader) releaseValue() error {
 
 // Scan implements kv.StoreReader.
 func (r *reader) Scan(from, to []byte, fn func(key, value []byte) (bool, error)) (err error) {
-	if len(from) == 0 {
-		from = nil // Pebble treats an empty bound as a key, and mishandles empty keys
-	}
 	it, err := r.takeIterator(from, to)
 	if err != nil {
 		return readError(err)
@@ -129,7 +130,7 @@ func (r *reader) Scan(from, to []byte, fn func(key, value []byte) (bool, error))
 			err = readError(cerr)
 		}
 	}()
-	for valid := it.First(); valid; valid = it.Next() {
+	for valid := seek(it, from); valid; valid = it.Next() {
 		v, err := it.ValueAndErr()
 		if err != nil {
 			return readError(err)
@@ -148,15 +149,32 @@ func (r *reader) Scan(from, to []byte, fn func(key, value []byte) (bool, error))
 	return readError(it.Error())
 }
 
-// takeIterator returns an iterator over [from, to). It reuses the idle one if possible, which is cheaper.
-func (r *reader) takeIterator(from, to []byte) (*pebble.Iterator, error) {
-	it := r.it
-	if it == nil {
-		return r.snapshot.snap.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
+// seek positions it at the first key from on.
+func seek(it *pebble.Iterator, from []byte) bool {
+	if len(from) == 0 { // Pebble mishandles empty keys
+		return it.First()
 	}
-	r.it = nil
-	it.SetBounds(from, to)
-	return it, nil
+	return it.SeekGE(from)
+}
+
+// takeIterator returns an iterator that includes from and ends at to. It reuses the idle one if possible, which is
+// cheaper. New bounds make every level start again, so they stay if they fit: ascending scans of one range, such as for
+// the extents of a flush, then continue in the blocks that are loaded.
+func (r *reader) takeIterator(from, to []byte) (it *pebble.Iterator, err error) {
+	it, r.it = r.it, nil
+	if it != nil && it == r.bounded && bytes.Equal(to, r.upper) && bytes.Compare(from, r.lower) >= 0 {
+		return it, nil
+	}
+	if len(from) == 0 {
+		from = nil // Pebble treats an empty bound as a key
+	}
+	if it == nil {
+		it, err = r.snapshot.snap.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
+	} else {
+		it.SetBounds(from, to)
+	}
+	r.bounded, r.lower, r.upper = it, append(r.lower[:0], from...), append(r.upper[:0], to...)
+	return it, err
 }
 
 // returnIterator saves it for reuse. It closes it instead if it has failed or another is already idle.
@@ -173,8 +191,8 @@ func (r *reader) Close() error {
 	err := r.releaseValue()
 	if r.it != nil {
 		err = errors.Join(err, r.it.Close())
-		r.it = nil
 	}
+	r.it, r.bounded = nil, nil
 	err = errors.Join(err, r.snapshot.release())
 	s := r.s
 	r.s, r.snapshot = nil, nil
