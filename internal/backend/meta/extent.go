@@ -181,35 +181,53 @@ func (tx *Tx) putExtent(ino fsapi.Ino, e *fsapi.Extent) {
 // It returns fsapi.Quota, or Conflict if a chunk has no record: it was swept after deduplication found it, and must be stored
 // again. One transaction can replace about 200,000 extents (kv.MaxBatchBytes); split larger ranges at extent boundaries.
 func (tx *Tx) SetExtents(in *Inode, off, end int64, ext []fsapi.Extent) error {
+	return SetExtentRanges(tx, in, []ExtentRange{{off, end, ext}})
+}
+
+// ExtentRange is the range [Off, End) of a file and the extents that replace it.
+type ExtentRange struct {
+	Off, End int64
+	Extents  []fsapi.Extent
+}
+
+// SetExtentRanges is SetExtents for several ranges, and stores the inode once. If they ascend, the engine finds all
+// extents that they replace in one pass. After an error the transaction must fail.
+func SetExtentRanges(tx *Tx, in *Inode, ranges []ExtentRange) error {
+	if len(ranges) == 0 {
+		return nil
+	}
 	if err := tx.checkWritable(); err != nil {
 		return err
 	}
-	added, err := checkExtents(in, off, end, ext)
-	if err != nil {
-		return err
+	copies, grown := copyCheck{tx: tx, in: in}, int64(0)
+	for i, r := range ranges {
+		added, err := checkExtents(in, r.Off, r.End, r.Extents)
+		if err == nil && i == 0 {
+			err = tx.CheckMutable(in)
+		}
+		if err != nil {
+			return err
+		}
+		existing, err := tx.overlappingExtents(in, in.Used+grown, r.Off, r.End)
+		if err != nil {
+			return err
+		}
+		grown += added
+		for i := range existing {
+			grown -= min(existing[i].End(), r.End) - max(existing[i].Off, r.Off)
+		}
+		if err := tx.acct.checkGrowthQuota(in, grown); err != nil {
+			return err
+		}
+		tx.cutExtents(in.Ino, existing, r.Off, r.End)
+		if err := tx.markReplaced(in.Ino, existing, r.Off, r.End, r.Extents); err != nil {
+			return err
+		}
+		if err := tx.addExtents(&copies, r.Extents); err != nil {
+			return err
+		}
 	}
-	if err := tx.CheckMutable(in); err != nil {
-		return err
-	}
-	existing, err := tx.overlappingExtents(in, off, end)
-	if err != nil {
-		return err
-	}
-	grow := added
-	for i := range existing {
-		grow -= min(existing[i].End(), end) - max(existing[i].Off, off)
-	}
-	if err := tx.acct.checkGrowthQuota(in, grow); err != nil {
-		return err
-	}
-	tx.cutExtents(in.Ino, existing, off, end)
-	if err := tx.markReplaced(in.Ino, existing, off, end, ext); err != nil {
-		return err
-	}
-	if err := tx.addExtents(&copyCheck{tx: tx, in: in}, ext); err != nil {
-		return err
-	}
-	return tx.addUsed(in, grow)
+	return tx.addUsed(in, grown)
 }
 
 // addExtents adds extents to the file copies.in, and checks that their chunks have enough copies.
@@ -226,9 +244,10 @@ func (tx *Tx) addExtents(copies *copyCheck, ext []fsapi.Extent) error {
 	return nil
 }
 
-// overlappingExtents returns the extents that overlap [off, end). It avoids the scan for an append.
-func (tx *Tx) overlappingExtents(in *Inode, off, end int64) ([]fsapi.Extent, error) {
-	if in.Used == 0 {
+// overlappingExtents returns the extents that overlap [off, end), of a file whose extents have used bytes. It avoids the
+// scan for an append.
+func (tx *Tx) overlappingExtents(in *Inode, used, off, end int64) ([]fsapi.Extent, error) {
+	if used == 0 {
 		return nil, nil
 	}
 	if above, err := tx.isBeyondExtents(in, off); above || err != nil {

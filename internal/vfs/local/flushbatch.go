@@ -508,15 +508,16 @@ func (wb *writeback) commitInode(tx *meta.Tx, l *inodeFlush, exts []fsapi.Extent
 	}
 	ranges := l.ranges()
 	slices.SortFunc(exts, func(a, b fsapi.Extent) int { return cmp.Compare(a.Off, b.Off) })
-	for _, r := range ranges {
+	replaced := make([]meta.ExtentRange, len(ranges))
+	for k, r := range ranges {
 		i := 0
 		for i < len(exts) && exts[i].Off < r.end {
 			i++
 		}
-		if err := tx.SetExtents(in, r.off, r.end, exts[:i]); err != nil {
-			return err
-		}
-		exts = exts[i:]
+		replaced[k], exts = meta.ExtentRange{Off: r.off, End: r.end, Extents: exts[:i]}, exts[i:]
+	}
+	if err := meta.SetExtentRanges(tx, in, replaced); err != nil {
+		return err
 	}
 	overlayAttrs(&in.Attr, &l.attr, l.attrMask)
 	switch {
