@@ -32,6 +32,17 @@ func ReadEnd(ctx context.Context) (end int64, ok bool) {
 	return end, ok
 }
 
+type callerCachesKey struct{}
+
+// WithCallerCache returns the context for a File.ReadAt whose bytes go into this machine's page cache. It is a hint that
+// they need not be cached a second time.
+func WithCallerCache(ctx context.Context) context.Context {
+	return context.WithValue(ctx, callerCachesKey{}, true)
+}
+
+// CallerCaches reports whether ctx came from WithCallerCache.
+func CallerCaches(ctx context.Context) bool { return ctx.Value(callerCachesKey{}) != nil }
+
 type writeEndKey struct{}
 
 // WithWriteEnd returns the context for the File.WriteAt calls of a writer that will write on up to the offset end. It is a hint

@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"math"
+	"math/bits"
 	"slices"
 	"sync"
 	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/backend/blob/slab"
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -19,6 +21,11 @@ const (
 	gapSlack = 256 << 10
 	// readChunksParallelism is how many requests ReadChunks has in flight.
 	readChunksParallelism = 4
+	// directRequest bounds a request that bypasses the page cache, in bytes. Nothing reads ahead of it, and its first frame
+	// waits for its last, so several short requests are faster than a long one.
+	directRequest = 1<<20 - 2*drive.ReadOnceAlign // it is widened to whole pages
+	// A scan of at least minScatteredSegments reads scanRangeFactor times as much as it needs now, up to maxScanRange bytes.
+	minScatteredSegments, scanRangeFactor, maxScanRange = 16, 16, 2 << 20
 )
 
 // ChunkFunc receives the plaintext of the i-th chunk, which it then owns, or the error that ReadChunk would return. It
@@ -89,8 +96,12 @@ type multiRead struct {
 	// sequential is set for a single pass through a segment, whose size then bounds the gaps. Otherwise the gaps total at
 	// most the frames plus gapSlack.
 	sequential bool
+	// scan and once are set by ReadAhead: see localContext.
+	scan, once bool
 	// done receives ownership of each chunk's plaintext, or its error. It is called concurrently and must not block.
 	done func(n int, plain *slab.Buf, err error)
+
+	segments map[fsapi.SegmentID]*segmentRead // nil for an unreadable segment; constant once the steps are planned
 }
 
 // segmentRead is the part of a multiRead that concerns one segment.
@@ -98,6 +109,7 @@ type segmentRead struct {
 	id         fsapi.SegmentID
 	location   *segmentLocation
 	cost       readCost       // of the preferred source
+	local      bool           // that source is a replica in a directory of this machine
 	frames     []frameRange   // ascending
 	requests   []rangeRequest // of frames
 	usesBlocks bool           // further frames come from the bucketBlockCache
@@ -169,6 +181,9 @@ func (r rangeRequest) priority() int {
 // limitsFor returns the limits for g, which shares gapSlack with the other segments.
 func (m *multiRead) limitsFor(g *segmentRead, segments int) coalesceLimits {
 	l := coalesceLimits{gap: g.cost.gap, totalGap: math.MaxInt64, size: m.s.o.requestBytes()}
+	if m.once && g.local {
+		l.size = min(l.size, directRequest)
+	}
 	if !m.sequential {
 		l.totalGap = gapSlack / int64(segments)
 		for _, f := range g.frames {
@@ -180,12 +195,12 @@ func (m *multiRead) limitsFor(g *segmentRead, segments int) coalesceLimits {
 
 // groupBySegment groups the chunks by their current segment. Chunks that are in none are read singly.
 func (m *multiRead) groupBySegment(ctx context.Context) (segments []*segmentRead, singles []readStep) {
-	known := map[fsapi.SegmentID]*segmentRead{} // nil for an unreadable segment
+	m.segments = map[fsapi.SegmentID]*segmentRead{}
 	find := func(id fsapi.SegmentID) *segmentRead {
-		g, ok := known[id]
+		g, ok := m.segments[id]
 		if !ok {
 			g = m.newSegmentRead(ctx, id)
-			known[id] = g
+			m.segments[id] = g
 		}
 		return g
 	}
@@ -224,7 +239,13 @@ func (m *multiRead) newSegmentRead(ctx context.Context, id fsapi.SegmentID) *seg
 	if len(all) == 0 {
 		return nil
 	}
-	return &segmentRead{id: id, location: at, cost: all[0].cost()}
+	return &segmentRead{id: id, location: at, cost: all[0].cost(), local: m.s.isLocalReplica(all[0])}
+}
+
+// isLocal reports whether one of m.chunks is read from a replica in a directory of this machine.
+func (m *multiRead) isLocal(c *fsapi.Chunk) bool {
+	g := m.segments[c.Loc.Segment]
+	return g != nil && g.local
 }
 
 // splitOffCached removes from g the frames whose block is cached, and returns steps for them.
@@ -256,13 +277,17 @@ func (m *multiRead) readSingle(ctx context.Context, n int) bool {
 
 // readCoalesced sends one request to the preferred source, and retries failed frames singly.
 func (m *multiRead) readCoalesced(ctx context.Context, g *segmentRead, r rangeRequest) {
+	seed := int(m.chunks[r[0].n].ID[0])
+	if m.scan && g.local {
+		ctx, seed = m.localContext(ctx, r), stripeOf(m.chunks[r[0].n].Loc)
+	}
 	if len(r) == 1 || g.cost.bucket && !m.sequential && m.s.bucketBlocks.readAround(ctx, g.id, r[0].off, r[len(r)-1].end) {
 		for _, f := range r {
 			m.readSingle(ctx, f.n)
 		}
 		return
 	}
-	src := m.s.hedger.hedgeReads(ctx, m.s.sources(g.id, g.location, int(m.chunks[r[0].n].ID[0])))[0]
+	src := m.s.hedger.hedgeReads(ctx, m.s.sources(g.id, g.location, seed))[0]
 	var failed rangeRequest
 	rest, err := r.read(ctx, src, m.s.pool, func(f frameRange, sealed []byte) {
 		if err := m.decodeAndDeliver(g, f.n, sealed); err != nil {
@@ -280,6 +305,22 @@ func (m *multiRead) readCoalesced(ctx context.Context, g *segmentRead, r rangeRe
 	if recovered && ctx.Err() == nil { // otherwise the failed single read has reported the bad parts
 		m.s.reportBadParts(src.faults(), true)
 	}
+}
+
+// localContext returns the context for a request of a sequential reader to a local directory.
+//
+// If the reader's chunks are scattered over many segments, a short request for small ones is a run of overwrites. The frames
+// after it are those that the same flush made further on in the file. So the kernel loads a large range, and later requests
+// need no seek. Ranges are aligned, or each request would extend the last range by a little.
+func (m *multiRead) localContext(ctx context.Context, r rangeRequest) context.Context {
+	switch size := r.size(); {
+	case len(m.segments) >= minScatteredSegments && r[0].plain < minUncachedRead && size < maxScanRange/4:
+		unit := min(int64(scanRangeFactor)<<bits.Len64(uint64(size)-1), maxScanRange)
+		return drive.WillNeed(ctx, (r[0].off+size+unit-1)/unit*unit-r[0].off)
+	case m.once:
+		return drive.ReadOnce(ctx)
+	}
+	return ctx
 }
 
 func (m *multiRead) decodeAndDeliver(g *segmentRead, n int, sealed []byte) error {

@@ -1,6 +1,7 @@
 package blob
 
 import (
+	"cmp"
 	"sync"
 
 	"github.com/strakefs/strake/internal/backend/blob/cache"
@@ -20,10 +21,21 @@ const (
 // their order, so one long list needs fewer requests than several short ones. Large uncompressed chunks in local
 // directories go to the kernel's page cache instead, and do not count against that limit.
 func (s *Store) Prefetch(vol fsapi.VolumeID, exts []fsapi.Extent) int {
+	return s.prefetch(multiRead{s: s, vol: vol}, exts)
+}
+
+// ReadAhead is Prefetch for a reader that goes on sequentially beyond exts. callerCaches says that it keeps what it reads in
+// the kernel's page cache. Large chunks on local disks then bypass that cache (drive.ReadOnce), and all local chunks leave
+// this store's cache once they have been read.
+func (s *Store) ReadAhead(vol fsapi.VolumeID, exts []fsapi.Extent, callerCaches bool) int {
+	return s.prefetch(multiRead{s: s, vol: vol, scan: true, once: callerCaches}, exts)
+}
+
+func (s *Store) prefetch(m multiRead, exts []fsapi.Extent) int {
 	var missing []int
 	kernel := kernelPrefetch{s: s}
 	for i := range exts {
-		if e := &exts[i]; e.Kind == fsapi.ExtentData && s.needsLoad(cache.Key{Volume: vol, Chunk: e.Chunk}) && !kernel.add(e) {
+		if e := &exts[i]; e.Kind == fsapi.ExtentData && s.needsLoad(cache.Key{Volume: m.vol, Chunk: e.Chunk}) && (m.once || !kernel.add(e)) {
 			missing = append(missing, i)
 		}
 	}
@@ -31,7 +43,7 @@ func (s *Store) Prefetch(vol fsapi.VolumeID, exts []fsapi.Extent) int {
 	if len(missing) == 0 {
 		return len(exts)
 	}
-	p := &prefetchJob{multiRead: multiRead{s: s, vol: vol}}
+	p := &prefetchJob{multiRead: m, wanted: wantedBytes(exts)}
 	n := s.prefetching.reserve(p, exts, missing)
 	if n > 0 && !s.goBackground(p.load) {
 		for i := range p.chunks {
@@ -49,7 +61,29 @@ func (s *Store) Prefetch(vol fsapi.VolumeID, exts []fsapi.Extent) int {
 // prefetchJob is the chunks that one call of Prefetch loads.
 type prefetchJob struct {
 	multiRead
-	loads []*pendingLoad // by chunk
+	loads  []*pendingLoad          // by chunk
+	wanted map[fsapi.ChunkID]int64 // see wantedBytes
+}
+
+// wantedBytes returns how much a reader of exts takes from each chunk that was partly overwritten. It omits chunks that
+// may have further extents before or after the list.
+func wantedBytes(exts []fsapi.Extent) (wanted map[fsapi.ChunkID]int64) {
+	from, to := exts[0].Off, exts[0].End()
+	for i := range exts {
+		if exts[i].Off == to {
+			to = exts[i].End()
+		}
+	}
+	for i := range exts {
+		e := &exts[i]
+		if start := e.Off - int64(e.ChunkOff); e.Len < int64(e.ChunkLen) && start >= from && start+int64(e.ChunkLen) <= to {
+			if wanted == nil {
+				wanted = map[fsapi.ChunkID]int64{}
+			}
+			wanted[e.Chunk] += e.Len
+		}
+	}
+	return wanted
 }
 
 // add registers the load of an extent's chunk, unless one is in flight.
@@ -72,8 +106,8 @@ func (p *prefetchJob) finishChunk(n int, plain *slab.Buf, err error) {
 	k, ld := cache.Key{Volume: p.vol, Chunk: p.chunks[n].ID}, p.loads[n]
 	if ld.err = err; err == nil {
 		p.s.stats.prefetched.Add(1)
-		if c := p.chunks[n]; c.Len >= minUncachedRead && p.s.isLocalReplica(p.s.preferredSource(p.s.ctx, p.vol, &c)) { // the kernel's page cache has the frame for a second reader
-			p.s.cache.PutStreamed(k, plain)
+		if c := &p.chunks[n]; (p.once || c.Len >= minUncachedRead) && p.isLocal(c) { // the kernel's page cache serves a second reader
+			p.s.cache.PutStreamed(k, plain, int(cmp.Or(p.wanted[c.ID], int64(c.Len))))
 		} else {
 			p.s.cache.PutPrefetched(k, plain)
 		}

@@ -122,6 +122,21 @@ func NeededBytes(ctx context.Context) int64 {
 	return n
 }
 
+// ReadOnceAlign is the alignment in bytes that ReadOnce needs: that of direct I/O.
+const ReadOnceAlign = 4096
+
+type readOnceKey struct{}
+
+// ReadOnce marks reads whose bytes the caller keeps in a cache of its own. A directory on a local disk then bypasses the
+// kernel's page cache if offset, length and memory are multiples of ReadOnceAlign. Unlike Uncached it is only a hint,
+// and proves nothing about the device.
+func ReadOnce(ctx context.Context) context.Context {
+	return context.WithValue(ctx, readOnceKey{}, true)
+}
+
+// IsReadOnce reports whether ctx came from ReadOnce.
+func IsReadOnce(ctx context.Context) bool { return ctx.Value(readOnceKey{}) != nil }
+
 type lateErrorsKey struct{}
 
 // LateErrors marks a Create whose caller accepts its errors from the writer instead. A drive of another node then

@@ -10,3 +10,8 @@ func DirectBuffer(n int) []byte {
 	skip := int(-uintptr(unsafe.Pointer(unsafe.SliceData(b))) % DirectAlign)
 	return b[skip : skip+n : skip+n]
 }
+
+// IsDirectAligned reports whether the address of p suits DirectIO.
+func IsDirectAligned(p []byte) bool {
+	return uintptr(unsafe.Pointer(unsafe.SliceData(p)))%DirectAlign == 0
+}

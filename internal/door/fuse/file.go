@@ -221,7 +221,11 @@ func (r *raw) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.Re
 	if f == nil {
 		return nil, fuse.EBADF
 	}
-	n, err := f.file.ReadAt(r.interruptible(cancel, &in.InHeader), buf, int64(in.Offset))
+	ctx := r.interruptible(cancel, &in.InHeader)
+	if in.ReadFlags&fuse.READ_LOCKOWNER == 0 { // only direct I/O names an owner (fuse_send_read in fs/fuse/file.c)
+		ctx = vfs.WithCallerCache(ctx)
+	}
+	n, err := f.file.ReadAt(ctx, buf, int64(in.Offset))
 	if retry(err, in.Pid) && cacheable(f.ino) { // a virtual file may block like a pipe, so a signal does interrupt its read
 		ctx := killable(r, cancel, &in.InHeader)
 		defer ctx.end()

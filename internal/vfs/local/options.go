@@ -147,6 +147,7 @@ type Blob interface {
 	NewBatch(ctx context.Context, vol fsapi.VolumeID, c blob.Class) BlobBatch
 	ReadExtent(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent, off int64, p []byte) error
 	Prefetch(vol fsapi.VolumeID, exts []fsapi.Extent) int
+	ReadAhead(vol fsapi.VolumeID, exts []fsapi.Extent, callerCaches bool) int
 	RecordAccess(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent)
 	DropCaches()
 }

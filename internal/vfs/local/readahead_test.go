@@ -16,6 +16,10 @@ type aheadBlob struct {
 	upto int64 // guarded by mu
 }
 
+func (b *aheadBlob) ReadAhead(vol fsapi.VolumeID, exts []fsapi.Extent, _ bool) int {
+	return b.Prefetch(vol, exts)
+}
+
 func (b *aheadBlob) Prefetch(vol fsapi.VolumeID, exts []fsapi.Extent) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()

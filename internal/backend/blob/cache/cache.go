@@ -128,9 +128,9 @@ func (c *Cache) Put(k Key, buf *slab.Buf) *Chunk {
 // against the small queue's share, and it survives one eviction pass.
 func (c *Cache) PutPrefetched(k Key, buf *slab.Buf) { c.putAhead(k, buf, 0) }
 
-// PutStreamed is like PutPrefetched for a chunk that is cheap to load again. It is dropped once Served has counted all of its
+// PutStreamed is like PutPrefetched for a chunk that is cheap to load again. It is dropped once Served has counted wanted
 // bytes (drop-behind), so that a long read recycles a few buffers and does not fill the cache.
-func (c *Cache) PutStreamed(k Key, buf *slab.Buf) { c.putAhead(k, buf, len(buf.B)) }
+func (c *Cache) PutStreamed(k Key, buf *slab.Buf, wanted int) { c.putAhead(k, buf, wanted) }
 
 func (c *Cache) putAhead(k Key, buf *slab.Buf, unread int) {
 	e := &Chunk{key: k, buf: buf, pool: c.pool, prefetched: true}

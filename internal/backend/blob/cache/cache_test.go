@@ -193,7 +193,7 @@ func TestStreamedChunksGoOnceRead(t *testing.T) {
 	const size, ahead = 64 << 10, 10
 	put(c, &pool, 0, size)
 	for n := 1; n < 1000; n++ {
-		c.PutStreamed(key(n), pool.Get(size))
+		c.PutStreamed(key(n), pool.Get(size), size)
 		if n <= ahead {
 			continue
 		}

@@ -82,6 +82,7 @@ func (h *handles) invalidate(name string) {
 	defer h.mu.Unlock()
 	h.generation++
 	h.byName.Remove(name)
+	h.byName.Remove(directHandleKey(name))
 }
 
 // closeAll empties the cache.

@@ -11,6 +11,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -51,7 +52,7 @@ func (d *Drive) readAt(ctx context.Context, name string, off int64, p []byte) (i
 	if uncached {
 		fsys = osfs.Uncached(fsys)
 	}
-	open := func() (osfs.File, error) { return d.openBlob(fsys, name) }
+	open := func() (osfs.File, error) { return d.openBlob(fsys, name, 0) }
 	cache := d.handles()
 	// Other processes replace claims, so a cached descriptor could be out of date.
 	if cache == nil || uncached || strings.HasPrefix(name, drive.ClaimPrefix) {
@@ -62,6 +63,11 @@ func (d *Drive) readAt(ctx context.Context, name string, off int64, p []byte) (i
 		defer f.Close()
 		return readPieces(ctx, f, off, p)
 	}
+	if drive.IsReadOnce(ctx) && d.canReadDirect(off, p) {
+		if n, err := d.readDirect(ctx, cache, name, off, p); !errors.Is(err, syscall.EINVAL) { // some file systems refuse it only now
+			return n, err
+		}
+	}
 	h, err := cache.acquire(name, open, func() bool { return d.handles() == cache })
 	if err != nil {
 		return 0, err
@@ -70,6 +76,24 @@ func (d *Drive) readAt(ctx context.Context, name string, off int64, p []byte) (i
 	if n := drive.NeededBytes(ctx); n > 0 {
 		osfs.WillNeed(h.file, off, max(n, int64(len(p))))
 	}
+	return readPieces(ctx, h.file, off, p)
+}
+
+// canReadDirect reports whether a read may bypass the page cache. That of a NAS stays in use: it saves the network.
+func (d *Drive) canReadDirect(off int64, p []byte) bool {
+	return d.Direct() && !d.traits().Shared && off%osfs.DirectAlign == 0 && len(p)%osfs.DirectAlign == 0 && osfs.IsDirectAligned(p)
+}
+
+// directHandleKey is the key in handles of the descriptor that reads a blob with O_DIRECT. No blob has such a name.
+func directHandleKey(name string) string { return name + " (direct)" }
+
+func (d *Drive) readDirect(ctx context.Context, cache *handles, name string, off int64, p []byte) (int, error) {
+	open := func() (osfs.File, error) { return d.openBlob(d.fs, name, osfs.DirectIO) }
+	h, err := cache.acquire(directHandleKey(name), open, func() bool { return d.handles() == cache })
+	if err != nil {
+		return 0, err
+	}
+	defer h.release()
 	return readPieces(ctx, h.file, off, p)
 }
 
@@ -87,12 +111,12 @@ func readPieces(ctx context.Context, f osfs.File, off int64, p []byte) (int, err
 // readPieceBytes bounds one system call, so that a long read from a slow NAS shows its progress.
 const readPieceBytes = 512 << 10
 
-// openBlob opens a committed blob.
-func (d *Drive) openBlob(fsys osfs.FS, name string) (osfs.File, error) {
+// openBlob opens a committed blob for reading, with further flags.
+func (d *Drive) openBlob(fsys osfs.FS, name string, flag int) (osfs.File, error) {
 	if d.hidden(name) {
 		return nil, fs.ErrNotExist
 	}
-	f, err := fsys.OpenFile(d.file(name), os.O_RDONLY, 0)
+	f, err := fsys.OpenFile(d.file(name), os.O_RDONLY|flag, 0)
 	if err != nil {
 		return nil, err
 	}

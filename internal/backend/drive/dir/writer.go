@@ -5,7 +5,6 @@ import (
 	"errors"
 	"os"
 	"sync"
-	"unsafe"
 
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -182,7 +181,7 @@ func (w *writer) WriteNoCopy(p []byte, done func()) error {
 		return w.errFinished("write")
 	}
 	n := len(p) - len(p)%osfs.DirectAlign
-	aligned := w.n == 0 && uintptr(unsafe.Pointer(unsafe.SliceData(p)))%osfs.DirectAlign == 0
+	aligned := w.n == 0 && osfs.IsDirectAligned(p)
 	if aligned && n > 0 && (n == len(p) || n >= splitMin) && w.mayWrite(n) {
 		for at := 0; at < n && w.err == nil; {
 			k := w.d.priority.writeSize(n - at)

@@ -93,13 +93,18 @@ func (s *stream) Close() {
 	}, nil)
 }
 
-// readBuffered reads a range at once into a buffer that the returned stream owns.
+// readBuffered reads a range at once into a buffer that the returned stream owns. For drive.ReadOnce it reads whole
+// pages, which direct I/O needs.
 func (d *Drive) readBuffered(ctx context.Context, name string, off, n int64) (drive.Stream, error) {
-	buf := d.getBuffer(int(n))
-	k, err := d.inner.ReadAt(ctx, name, off, *buf)
+	var skip, pad int64
+	if drive.IsReadOnce(ctx) {
+		skip, pad = off%drive.ReadOnceAlign, -(off+n)&(drive.ReadOnceAlign-1)
+	}
+	buf := d.getBuffer(int(skip + n + pad))
+	k, err := d.inner.ReadAt(ctx, name, off-skip, *buf)
 	if err != nil && !errors.Is(err, io.EOF) {
-		d.buffers.Put(buf)
+		d.putBuffer(buf)
 		return nil, err
 	}
-	return drive.NewBufferStream((*buf)[:k], func() { d.buffers.Put(buf) }), nil
+	return drive.NewBufferStream((*buf)[min(int64(k), skip):min(int64(k), skip+n)], func() { d.putBuffer(buf) }), nil
 }

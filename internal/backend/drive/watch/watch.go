@@ -21,6 +21,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"math/bits"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -101,7 +102,7 @@ type Drive struct {
 	ops       [opCount]meter
 	stuck     atomic.Int64
 	abandoned abandonedWrites
-	buffers   sync.Pool // of *[]byte
+	buffers   [bits.UintSize]sync.Pool // of *[]byte, by the logarithm of their capacity
 
 	open       context.Context // ends at Close
 	cancelOpen context.CancelFunc
@@ -158,12 +159,12 @@ func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (i
 	ctx, c := d.readCall(ctx, name, off, int64(len(p)))
 	n, err := runWithTimeout(ctx, c, func(ctx context.Context) (int, error) {
 		return d.inner.ReadAt(ctx, name, off, *buf)
-	}, func(int) { d.buffers.Put(buf) })
+	}, func(int) { d.putBuffer(buf) })
 	if err != nil && !errors.Is(err, io.EOF) {
 		return 0, err // the buffer may be in use still
 	}
 	copy(p, (*buf)[:n])
-	d.buffers.Put(buf)
+	d.putBuffer(buf)
 	d.ops[Read].addBytes(n)
 	return n, err
 }
@@ -182,15 +183,19 @@ func (d *Drive) readCall(ctx context.Context, name string, off, n int64) (contex
 	return ctx, c
 }
 
-// getBuffer returns n bytes that an abandoned call may keep using.
+// getBuffer returns n bytes that an abandoned call may keep using. The capacity is a power of two, so that reads of
+// mixed sizes make no garbage. Go aligns such a buffer as direct I/O needs.
 func (d *Drive) getBuffer(n int) *[]byte {
-	if b, ok := d.buffers.Get().(*[]byte); ok && cap(*b) >= n {
+	class := bits.Len(uint(max(n, 1) - 1))
+	if b, ok := d.buffers[class].Get().(*[]byte); ok {
 		*b = (*b)[:n]
 		return b
 	}
-	b := make([]byte, n)
+	b := make([]byte, n, 1<<class)
 	return &b
 }
+
+func (d *Drive) putBuffer(b *[]byte) { d.buffers[bits.Len(uint(cap(*b)-1))].Put(b) }
 
 // Stat implements drive.Drive.
 func (d *Drive) Stat(ctx context.Context, name string) (drive.Blob, error) {
