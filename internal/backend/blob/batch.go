@@ -132,10 +132,16 @@ func (b *Batch) setup(repack bool) (err error) {
 	if err := b.pinKeyVersion(); err != nil {
 		return err
 	}
-	if b.hash, err = s.hasherFor(b.vol); err != nil {
+	if b.cutter, err = s.cutterFor(b.vol, b.class.Chunking); err != nil {
 		return err
 	}
-	if b.cutter, err = s.cutterFor(b.vol, b.class.Chunking); err != nil {
+	return b.setupEncoding(repack)
+}
+
+// setupEncoding sets what hashing and compression need.
+func (b *Batch) setupEncoding(repack bool) (err error) {
+	s := b.store
+	if b.hash, err = s.hasherFor(b.vol); err != nil {
 		return err
 	}
 	b.divide = s.o.BlockFrames == nil || s.o.BlockFrames()

@@ -56,6 +56,7 @@ func (b *Batch) releaseScratch(it *pendingChunk) {
 
 // encodeChunk hashes a chunk, and compresses it unless it is a duplicate.
 func (b *Batch) encodeChunk(it *pendingChunk) error {
+	compressed := b.takeEncoded(it)
 	if !it.hashed {
 		var id fsapi.ChunkID
 		b.store.cpu.run(func() { id = b.hash.sum(it.data) })
@@ -72,8 +73,10 @@ func (b *Batch) encodeChunk(it *pendingChunk) error {
 			return err
 		}
 	}
-	it.hurried = b.store.cpu.mustHurry(b.class.Copies[0].Tier, len(it.data))
-	b.store.cpu.run(func() { b.compress(it, b.divide) })
+	if !compressed {
+		it.hurried = b.store.cpu.mustHurry(b.class.Copies[0].Tier, len(it.data))
+		b.store.cpu.run(func() { b.compress(it, b.divide) })
+	}
 	return nil
 }
 

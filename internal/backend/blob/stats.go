@@ -7,6 +7,7 @@ type Stats struct {
 	BytesAdded   uint64 // plaintext cut into chunks, duplicates and zeros included
 	BytesDup     uint64 // of these, found as duplicates
 	BytesZero    uint64 // left out as holes
+	BytesAhead   uint64 // hashed and compressed before their batch, by EncodeAhead
 	BytesSealed  uint64 // bytes of new frames
 	BytesJournal uint64 // of these, in the journal
 	Segments     uint64 // made durable
@@ -26,12 +27,12 @@ type Stats struct {
 
 // counters is the atomic form of Stats.
 type counters struct {
-	bytesAdded, bytesDup, bytesZero    atomic.Uint64
-	bytesSealed, bytesJournal          atomic.Uint64
-	segments, segmentBytes             atomic.Uint64
-	framesRead, bytesRead, bytesServed atomic.Uint64
-	cacheHits, cacheMisses, prefetched atomic.Uint64
-	badReplicas, repaired              atomic.Uint64
+	bytesAdded, bytesDup, bytesZero       atomic.Uint64
+	bytesAhead, bytesSealed, bytesJournal atomic.Uint64
+	segments, segmentBytes                atomic.Uint64
+	framesRead, bytesRead, bytesServed    atomic.Uint64
+	cacheHits, cacheMisses, prefetched    atomic.Uint64
+	badReplicas, repaired                 atomic.Uint64
 }
 
 // Stats reads the counters.
@@ -40,7 +41,7 @@ func (s *Store) Stats() Stats {
 	bytes, _ := s.cache.Size()
 	return Stats{
 		BytesAdded: c.bytesAdded.Load(), BytesDup: c.bytesDup.Load(), BytesZero: c.bytesZero.Load(),
-		BytesSealed: c.bytesSealed.Load(), BytesJournal: c.bytesJournal.Load(),
+		BytesAhead: c.bytesAhead.Load(), BytesSealed: c.bytesSealed.Load(), BytesJournal: c.bytesJournal.Load(),
 		Segments: c.segments.Load(), SegmentBytes: c.segmentBytes.Load(),
 		FramesRead: c.framesRead.Load(), BytesRead: c.bytesRead.Load(), BytesServed: c.bytesServed.Load(),
 		CacheHits: c.cacheHits.Load(), CacheMisses: c.cacheMisses.Load(), Prefetched: c.prefetched.Load(),

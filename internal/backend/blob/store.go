@@ -139,6 +139,7 @@ type Store struct {
 
 	prefetching  prefetchBudget
 	bucketBlocks bucketBlockCache
+	ahead        aheadTable
 
 	cpu           *cpuPool
 	shardBuffered atomic.Int64  // bytes of segments buffered for erasure coding

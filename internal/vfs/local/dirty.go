@@ -181,6 +181,12 @@ func (d *dirtyData) truncate(ps *pagePool, size int64) {
 // isEmpty reports whether there are no blocks and no pending truncation.
 func (d *dirtyData) isEmpty() bool { return len(d.blocks) == 0 && d.truncateAt == noTruncate }
 
+// has reports whether the byte at off is buffered.
+func (d *dirtyData) has(off int64) bool {
+	b, at := d.blocks[off>>blockShift], int32(off&blockMask)
+	return b != nil && slices.ContainsFunc(b.spans, func(s span) bool { return s.lo <= at && at < s.hi })
+}
+
 // byteRange is the file range [off, end).
 type byteRange struct{ off, end int64 }
 

@@ -335,7 +335,7 @@ func (f *file) writePart(ctx context.Context, c *fsapi.Cred, p []byte, off int64
 		n.mu.Unlock()
 		return 0, 0, errTooBig(n.ino)
 	}
-	before := n.in.ContentVersion()
+	before, scattered := n.in.ContentVersion(), isScatteredWriteLocked(n, off, off+int64(len(p)))
 	stream := fs.writeback.writeLocked(n, p, off, vfs.WriteEnd(ctx), c.Door.Name, c.Call.Write.Timestamp(fs.now()))
 	if appendOff < 0 { // an append replaces nothing
 		fs.writeback.supersedeLossLocked(n, off, off+int64(len(p)))
@@ -345,6 +345,9 @@ func (f *file) writePart(ctx context.Context, c *fsapi.Cred, p []byte, off int64
 	n.mu.Unlock()
 	if stream {
 		fs.writeback.queue.pushStream(n)
+	}
+	if scattered {
+		fs.writeback.encodeAhead(ctx, n, p, off)
 	}
 	fs.notify(fsapi.Change{Kind: fsapi.ChangeContent, Ino: n.ino, Type: fsapi.TypeRegular, Off: off, Len: int64(len(p)), Door: c.Door.Name})
 	return len(p), off, nil

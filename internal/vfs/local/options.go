@@ -148,6 +148,7 @@ type Blob interface {
 	ReadExtent(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent, off int64, p []byte) error
 	Prefetch(vol fsapi.VolumeID, exts []fsapi.Extent) int
 	ReadAhead(vol fsapi.VolumeID, exts []fsapi.Extent, callerCaches bool) int
+	EncodeAhead(vol fsapi.VolumeID, c blob.Class, ino fsapi.Ino, off int64, data []byte)
 	RecordAccess(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent)
 	DropCaches()
 }
