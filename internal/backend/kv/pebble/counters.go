@@ -83,32 +83,6 @@ func encodeTotal(dst []byte, total, delta int64) {
 	binary.LittleEndian.PutUint64(dst[9:], uint64(delta))
 }
 
-// fillBatch translates encoded operations into a Pebble batch.
-func (c *counterCache) fillBatch(b *pebble.Batch, enc []byte) error {
-	ops := kv.ReadOps(enc)
-	for ops.Next() {
-		op := &ops.Op
-		var d *pebble.DeferredBatchOp
-		switch op.Kind {
-		case kv.OpPut:
-			c.invalidate(op.Key)
-			d = b.SetDeferred(len(op.Key), 1+len(op.Value))
-			d.Value[0] = tagValue
-			copy(d.Value[1:], op.Value)
-		case kv.OpDelete:
-			c.invalidate(op.Key)
-			d = b.DeleteDeferred(len(op.Key))
-		case kv.OpAdd:
-			d = c.addOp(b, op)
-		}
-		copy(d.Key, op.Key)
-		if err := d.Finish(); err != nil {
-			return err
-		}
-	}
-	return ops.Err()
-}
-
 func (c *counterCache) addOp(b *pebble.Batch, op *kv.Op) *pebble.DeferredBatchOp {
 	if total, known := c.add(op.Key, op.Delta); known {
 		d := b.SetDeferred(len(op.Key), totalLen)

@@ -3,6 +3,7 @@ package pebble
 import (
 	"cmp"
 	"errors"
+	"hash/maphash"
 	"iter"
 	"log/slog"
 	"math"
@@ -26,6 +27,7 @@ type database struct {
 	scrubOptions sstable.ReaderOptions // they bypass the block cache
 	counters     *counterCache         // used by apply only
 	last         kv.Position           // of the newest batch; used by apply only
+	deleted      deletedKeys
 	throttle     writeThrottle
 
 	applying        atomic.Uint64                  // seq of the newest batch that memtables may hold
@@ -47,6 +49,7 @@ func openDatabase(s *store, prev *database) (*database, error) {
 		guard: newGuardFS(s.fs, s.o.Dir, s.o.Clock), dir: s.o.Dir, log: s.o.Log, onDamage: s.reportDamage,
 		idle: make(chan struct{}), closed: make(chan struct{}),
 	}
+	d.deleted.seed = maphash.MakeSeed()
 	d.guard.deferRemovals = prev != nil
 	if s.committed != nil {
 		d.guard.committed = func() <-chan struct{} { return s.committed(kv.Seq(d.applying.Load())) }
@@ -135,7 +138,8 @@ func (d *database) apply(c kv.Commit) error {
 	}
 	b := d.newBatch(len(c.Ops) + 64)
 	defer func() { _ = b.Close() }() // recycles the buffer
-	if err := d.counters.fillBatch(b, c.Ops); err != nil {
+	if err := d.fillBatch(b, c); err != nil {
+		d.deleted.clear()
 		return err
 	}
 	if d.memTableRotated.Load() && d.memTableRotated.CompareAndSwap(true, false) {
@@ -143,6 +147,7 @@ func (d *database) apply(c kv.Commit) error {
 	}
 	d.applying.Store(uint64(c.Seq))
 	if err := d.db.Apply(b, pebble.NoSync); err != nil {
+		d.deleted.clear()
 		return err
 	}
 	d.applied.Store(uint64(c.Seq))
@@ -153,6 +158,35 @@ func (d *database) apply(c kv.Commit) error {
 		return d.db.Set([]byte(walMarkKey), appendWALMark(nil, prev), pebble.NoSync)
 	}
 	return nil
+}
+
+// fillBatch translates a commit's operations into a Pebble batch.
+func (d *database) fillBatch(b *pebble.Batch, c kv.Commit) error {
+	ops := kv.ReadOps(c.Ops)
+	for ops.Next() {
+		op := &ops.Op
+		var out *pebble.DeferredBatchOp
+		switch op.Kind {
+		case kv.OpPut:
+			d.counters.invalidate(op.Key)
+			d.deleted.noteWrite(op.Key)
+			out = b.SetDeferred(len(op.Key), 1+len(op.Value))
+			out.Value[0] = tagValue
+			copy(out.Value[1:], op.Value)
+		case kv.OpDelete:
+			d.counters.invalidate(op.Key)
+			d.deleted.noteDelete(op.Key, uint64(c.Seq))
+			out = b.DeleteDeferred(len(op.Key))
+		case kv.OpAdd:
+			d.deleted.noteWrite(op.Key)
+			out = d.counters.addOp(b, op)
+		}
+		copy(out.Key, op.Key)
+		if err := out.Finish(); err != nil {
+			return err
+		}
+	}
+	return ops.Err()
 }
 
 func (d *database) newBatch(size int) *pebble.Batch {

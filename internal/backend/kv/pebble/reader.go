@@ -98,6 +98,9 @@ func (r *reader) Get(key []byte) ([]byte, bool, error) {
 	if err := r.releaseValue(); err != nil {
 		return nil, false, err
 	}
+	if r.snapshot.d.deleted.has(key, r.snapshot.seq) {
+		return nil, false, nil
+	}
 	v, closer, err := r.snapshot.snap.Get(key)
 	switch {
 	case err == nil:

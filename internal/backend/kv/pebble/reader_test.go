@@ -9,8 +9,8 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs/osfstest"
 )
 
-// Scans that start further on in one range share an iterator and its bounds. Others get new bounds.
-func TestAscendingScansShareAnIterator(t *testing.T) {
+func openWithStore(t *testing.T) (kv.Engine, *store) {
+	t.Helper()
 	o := small(osfstest.NewMem(osfstest.MemOptions{}), "/kv")
 	o.setDefaults()
 	if err := makeDir(o.FS, o.Dir); err != nil {
@@ -24,9 +24,15 @@ func TestAscendingScansShareAnIterator(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer e.Close()
+	t.Cleanup(func() { e.Close() })
+	return e, base
+}
+
+// Scans that start further on in one range share an iterator and its bounds. Others get new bounds.
+func TestAscendingScansShareAnIterator(t *testing.T) {
+	e, base := openWithStore(t)
 	key := func(i int) string { return fmt.Sprintf("k%03d", i) }
-	_, err = e.Update(t.Context(), kv.UpdateOptions{}, func(tx kv.Tx) error {
+	_, err := e.Update(t.Context(), kv.UpdateOptions{}, func(tx kv.Tx) error {
 		for i := 0; i < 200; i += 2 {
 			tx.Put([]byte(key(i)), []byte("v"))
 		}
@@ -65,4 +71,43 @@ func TestAscendingScansShareAnIterator(t *testing.T) {
 	scan(0, 100, 0, 2)
 	scan(97, 150, 98, 100)
 	scan(97, 99, 98)
+}
+
+// A key that is deleted again and again is known to be absent without a search, and only in the snapshots that lack it.
+func TestOftenDeletedKeys(t *testing.T) {
+	e, base := openWithStore(t)
+	key := []byte("journal")
+	put := func(tx kv.Tx) { tx.Put(key, []byte("v")) }
+	add := func(tx kv.Tx) { tx.Add(key, 1) }
+	remove := func(tx kv.Tx) { tx.Delete(key) }
+	restart := func(tx kv.Tx) { remove(tx); add(tx) }
+	steps := []struct {
+		do     func(kv.Tx)
+		exists bool
+	}{{put, true}, {remove, false}, {put, true}, {remove, false}, {add, true}, {restart, true}, {remove, false}, {remove, false}, {put, true}, {remove, false}}
+	var readers []kv.StoreReader
+	known := 0
+	for _, step := range steps {
+		seq, err := e.Update(t.Context(), kv.UpdateOptions{}, func(tx kv.Tx) error { step.do(tx); return nil })
+		if err != nil {
+			t.Fatal(err)
+		}
+		r, err := base.NewReader()
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer r.Close()
+		readers = append(readers, r)
+		for i, r := range readers {
+			if _, ok, err := r.Get(key); err != nil || ok != steps[i].exists {
+				t.Errorf("the snapshot of step %d after step %d: %v, %v", i, len(readers)-1, ok, err)
+			}
+		}
+		if base.cur.Load().deleted.has(key, uint64(seq)) {
+			known++
+		}
+	}
+	if known != 4 {
+		t.Errorf("%d deletions were remembered, want all but the first of 5", known)
+	}
 }
