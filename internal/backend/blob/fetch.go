@@ -225,9 +225,10 @@ func (r *chunkRead) fromBucketBlock(ctx context.Context, loc fsapi.Location) boo
 }
 
 // withBytes calls fn with n unverified bytes of src from off, which it may modify but not retain. A large range stays in
-// the drive's own buffer, unless that is a bucket, which retries only plain reads.
+// the drive's own buffer, unless that is a bucket, which retries only plain reads. So does one for drive.ReadOnce,
+// which needs that buffer's alignment.
 func withBytes(ctx context.Context, src segmentSource, pool *slab.Pool, off int64, n int, fn func([]byte) error) error {
-	if n < minUncachedRead || src.cost().bucket {
+	if n < minUncachedRead && !drive.IsReadOnce(ctx) || src.cost().bucket {
 		buf := pool.Get(n)
 		defer pool.Put(buf)
 		if err := src.readAt(ctx, off, buf.B); err != nil {

@@ -32,6 +32,7 @@ func sourcesOf(s *Store, at *segmentLocation, c fsapi.Chunk) []segmentSource {
 // Compressed chunks are worth that copy, since they are then decoded in parallel.
 type kernelPrefetch struct {
 	s      *Store
+	once   bool // drives that will serve the reads past the page cache ignore the announcement
 	ranges []replicaRange
 }
 
@@ -44,6 +45,9 @@ type replicaRange struct {
 // add takes an extent, or returns false if its chunk should be loaded into the chunk cache.
 func (k *kernelPrefetch) add(e *fsapi.Extent) bool {
 	if e.Len < minUncachedRead || !frame.HasPlainBlocks(e.ChunkLen, e.Loc.Length) || k.s.o.PrefetchBytes < 0 {
+		return false
+	}
+	if k.once && e.Len < int64(e.ChunkLen) { // each of its extents would take a read of the device
 		return false
 	}
 	if n := len(k.ranges); n > 0 {
@@ -81,8 +85,13 @@ func (k *kernelPrefetch) start() {
 	}
 	s.goBackground(func() {
 		defer func() { <-s.helpers }()
+		ctx, page := s.ctx, make([]byte, drive.ReadOnceAlign)
+		if k.once {
+			ctx = drive.ReadOnce(ctx)
+		}
 		for _, r := range ranges {
-			if r.src.readAt(drive.WillNeed(s.ctx, int64(r.Length)), int64(r.Offset), make([]byte, 1)) != nil {
+			skip := int64(r.Offset % drive.ReadOnceAlign)
+			if r.src.readAt(drive.WillNeed(ctx, skip+int64(r.Length)), int64(r.Offset)-skip, page) != nil {
 				return
 			}
 		}

@@ -24,18 +24,18 @@ func (s *Store) Prefetch(vol fsapi.VolumeID, exts []fsapi.Extent) int {
 	return s.prefetch(multiRead{s: s, vol: vol}, exts)
 }
 
-// ReadAhead is Prefetch for a reader that goes on sequentially beyond exts. callerCaches says that it keeps what it reads in
-// the kernel's page cache. Large chunks on local disks then bypass that cache (drive.ReadOnce), and all local chunks leave
-// this store's cache once they have been read.
-func (s *Store) ReadAhead(vol fsapi.VolumeID, exts []fsapi.Extent, callerCaches bool) int {
-	return s.prefetch(multiRead{s: s, vol: vol, scan: true, once: callerCaches}, exts)
+// ReadAhead is Prefetch for a reader that goes on sequentially beyond exts. once says that it reads them with ReadOnce. Large
+// uncompressed chunks on local disks are then left to its own reads, large compressed ones bypass the page cache, and all
+// local chunks leave this store's cache when they have been read.
+func (s *Store) ReadAhead(vol fsapi.VolumeID, exts []fsapi.Extent, once bool) int {
+	return s.prefetch(multiRead{s: s, vol: vol, scan: true, once: once}, exts)
 }
 
 func (s *Store) prefetch(m multiRead, exts []fsapi.Extent) int {
 	var missing []int
-	kernel := kernelPrefetch{s: s}
+	kernel := kernelPrefetch{s: s, once: m.once}
 	for i := range exts {
-		if e := &exts[i]; e.Kind == fsapi.ExtentData && s.needsLoad(cache.Key{Volume: m.vol, Chunk: e.Chunk}) && (m.once || !kernel.add(e)) {
+		if e := &exts[i]; e.Kind == fsapi.ExtentData && s.needsLoad(cache.Key{Volume: m.vol, Chunk: e.Chunk}) && !kernel.add(e) {
 			missing = append(missing, i)
 		}
 	}

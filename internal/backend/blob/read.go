@@ -24,6 +24,13 @@ func ForReadOf(ctx context.Context, n int) context.Context {
 	return context.WithValue(ctx, largeReadKey{}, true)
 }
 
+// ReadOnce returns the context for the calls of ReadExtent of a reader that keeps the bytes in the kernel's page cache, and has
+// enough reads in flight to keep a disk busy. They bypass that cache on local disks: see drive.ReadOnce.
+func ReadOnce(ctx context.Context) context.Context { return drive.ReadOnce(ctx) }
+
+// IsReadOnce reports whether ctx came from ReadOnce.
+func IsReadOnce(ctx context.Context) bool { return drive.IsReadOnce(ctx) }
+
 func isLargeRead(ctx context.Context) bool { return ctx.Value(largeReadKey{}) != nil }
 
 // ReadExtent fills p from offset off of a data or inline extent; the range must lie within [0, ext.Len). It returns

@@ -128,8 +128,8 @@ const ReadOnceAlign = 4096
 type readOnceKey struct{}
 
 // ReadOnce marks reads whose bytes the caller keeps in a cache of its own. A directory on a local disk then bypasses the
-// kernel's page cache if offset, length and memory are multiples of ReadOnceAlign. Unlike Uncached it is only a hint,
-// and proves nothing about the device.
+// kernel's page cache if offset, length and memory are multiples of ReadOnceAlign, and ignores WillNeed. Unlike
+// Uncached it is only a hint, and proves nothing about the device.
 func ReadOnce(ctx context.Context) context.Context {
 	return context.WithValue(ctx, readOnceKey{}, true)
 }

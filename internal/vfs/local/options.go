@@ -147,7 +147,7 @@ type Blob interface {
 	NewBatch(ctx context.Context, vol fsapi.VolumeID, c blob.Class) BlobBatch
 	ReadExtent(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent, off int64, p []byte) error
 	Prefetch(vol fsapi.VolumeID, exts []fsapi.Extent) int
-	ReadAhead(vol fsapi.VolumeID, exts []fsapi.Extent, callerCaches bool) int
+	ReadAhead(vol fsapi.VolumeID, exts []fsapi.Extent, once bool) int
 	EncodeAhead(vol fsapi.VolumeID, c blob.Class, ino fsapi.Ino, off int64, data []byte)
 	RecordAccess(ctx context.Context, vol fsapi.VolumeID, ext *fsapi.Extent)
 	DropCaches()

@@ -266,8 +266,7 @@ func TestLargeReadsPassThePageCacheOnce(t *testing.T) {
 		m.scan(ctx)
 		return disk.direct.Load(), disk.buffered.Load()
 	}
-	// Read-ahead begins with the second read.
-	if direct, buffered := count(vfs.WithCallerCache(r.ctx)); buffered > 3<<20 || direct+buffered > size+size/16 {
+	if direct, buffered := count(vfs.WithCallerCache(r.ctx)); buffered > 1<<20 || direct+buffered > size+size/16 {
 		t.Errorf("a reader that caches got %d bytes directly, and %d through the page cache", direct, buffered)
 	}
 	if direct, _ := count(r.ctx); direct != 0 {

@@ -23,8 +23,12 @@ func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 	}
 	ctx = f.classifyRead(f.readBack.Context(ctx), off, len(p))
 	sequential, cold := f.recordRead(off, len(p))
+	once := sequential && len(p) >= minDirectRead && vfs.CallerCaches(ctx)
 	if cold {
-		f.readAhead(ctx, off, off+int64(len(p)))
+		f.readAhead(ctx, off, off+int64(len(p)), once)
+	}
+	if once && !f.ahead.inPageCache(off) {
+		ctx = blob.ReadOnce(ctx)
 	}
 	var n int
 	var stored bool
@@ -39,7 +43,7 @@ func (f *file) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
 		return 0, err
 	}
 	if sequential && n > 0 && f.ahead.setCold(stored) && !cold {
-		f.readAhead(ctx, off+int64(n), off+int64(n))
+		f.readAhead(ctx, off+int64(n), off+int64(n), once)
 	}
 	f.fs.stats.readBytes.Add(int64(n))
 	if len(p) > 0 && f.flags&vfs.OpenNoAtime == 0 {

@@ -20,6 +20,7 @@ type readAhead struct {
 	prevSeqBytes int64 // seqBytes before the last read
 	prefetchEnd  int64 // offset up to which data has been prefetched
 	fragmentsEnd int64 // the same for fragments, which are prefetched further
+	pageCacheEnd int64 // offset up to which prefetches have gone through the page cache
 	complete     bool  // the last prefetch was accepted in full
 	cold         bool  // the last read needed stored data, not only dirty data
 
@@ -40,7 +41,7 @@ func (f *file) recordRead(off int64, n int) (sequential, cold bool) {
 		a.seqReads++
 	} else {
 		a.seqReads, a.seqBytes, a.prefetchEnd, a.fragmentsEnd, a.cold = 0, 0, 0, 0, false
-		a.runs, a.complete = a.runs+1, false
+		a.runs, a.pageCacheEnd, a.complete = a.runs+1, 0, false
 	}
 	a.prevSeqBytes = a.seqBytes
 	a.seqBytes += int64(n)
@@ -96,8 +97,9 @@ func (a *readAhead) awaitPlanLocked(ctx context.Context, end int64) bool {
 }
 
 // readAhead prefetches [at, end) and the window after it, once half of the previous window is consumed. It runs before
-// the read: one reader has several reads in flight, and each would otherwise fetch its few chunks separately.
-func (f *file) readAhead(ctx context.Context, at, end int64) {
+// the read: one reader has several reads in flight, and each would otherwise fetch its few chunks separately. once says
+// that its reads bypass the page cache: see minDirectRead.
+func (f *file) readAhead(ctx context.Context, at, end int64, once bool) {
 	if f.fs.o.ReadAheadBytes <= 0 || f.flags&(vfs.OpenDirect|vfs.OpenUncached) != 0 {
 		return
 	}
@@ -105,7 +107,7 @@ func (f *file) readAhead(ctx context.Context, at, end int64) {
 	if !hinted {
 		limit = fsapi.MaxFileSize
 	}
-	a, windowLimit := &f.ahead, f.windowLimit(ctx)
+	a, windowLimit := &f.ahead, f.windowLimit(ctx, once)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !a.awaitPlanLocked(ctx, end) {
@@ -113,7 +115,7 @@ func (f *file) readAhead(ctx context.Context, at, end int64) {
 	}
 	size := a.windowSize(hinted)
 	window := min(size, windowLimit)
-	p := aheadPlan{from: max(a.prefetchEnd, at), upto: min(end+window, limit), limit: limit}
+	p := aheadPlan{from: max(a.prefetchEnd, at), upto: min(end+window, limit), limit: limit, once: once}
 	if window == 0 || p.from-end > window/2 || p.from >= p.upto {
 		return
 	}
@@ -130,6 +132,9 @@ func (f *file) readAhead(ctx context.Context, at, end int64) {
 	a.mu.Lock()
 	if a.runs == run {
 		a.prefetchEnd, a.fragmentsEnd, a.complete = got, max(a.fragmentsEnd, fragmentsEnd), got >= p.upto
+		if !once {
+			a.pageCacheEnd = got
+		}
 	}
 	a.planning = nil
 	close(done)
@@ -139,6 +144,7 @@ func (f *file) readAhead(ctx context.Context, at, end int64) {
 type aheadPlan struct {
 	from, upto int64 // the window
 	limit      int64 // the offset at which the reader will stop
+	once       bool
 	// If the window is scattered, fragmentBytes of the fragments beyond it and beyond fragmentsFrom are added.
 	fragmentsFrom, fragmentBytes int64
 }
@@ -154,20 +160,31 @@ func (f *file) prefetch(ctx context.Context, p aheadPlan) (got, fragmentsEnd int
 	if p.fragmentBytes > 0 && isScattered(list) {
 		list, fragmentsEnd = f.appendFragments(ctx, list, max(got, p.fragmentsFrom), min(got+fragmentReach*p.fragmentBytes, p.limit), p.fragmentBytes)
 	}
-	if n := f.fs.o.Blob.ReadAhead(f.fs.vol, list, vfs.CallerCaches(ctx)); n < len(list) { // the next read asks for the rest
+	if n := f.fs.o.Blob.ReadAhead(f.fs.vol, list, p.once); n < len(list) { // the next read asks for the rest
 		fragmentsEnd = max(p.from, list[n].Off)
 	}
 	return min(got, fragmentsEnd), fragmentsEnd
 }
 
-// directReadAhead bounds the window of a reader that has the page cache, from a local replica. That window is in this
-// process's memory, comes on top of the kernel's, and only has to keep one disk busy.
-const directReadAhead = 6 << 20
+const (
+	// minDirectRead is the size in bytes from which the sequential reads of a caller with a page cache bypass that cache on
+	// the drives (blob.ReadOnce). The kernel makes such requests only when it reads far ahead itself, and so keeps the disk busy.
+	minDirectRead = 512 << 10
+	// directReadAhead bounds the window of such a reader from a local replica, which comes on top of the kernel's.
+	directReadAhead = 6 << 20
+)
+
+// inPageCache reports whether a prefetch has already asked the kernel for the stored bytes at off.
+func (a *readAhead) inPageCache(off int64) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return off < a.pageCacheEnd
+}
 
 // windowLimit returns how many bytes of the file may be read ahead.
-func (f *file) windowLimit(ctx context.Context) int64 {
-	if isLocal := f.fs.o.IsLocal; isLocal != nil && vfs.CallerCaches(ctx) {
-		if pol, err := f.fs.inherited.policyOf(ctx, f.n); err == nil && pol.Copies[0].K == 0 && isLocal(pol.Copies) {
+func (f *file) windowLimit(ctx context.Context, once bool) int64 {
+	if isLocal := f.fs.o.IsLocal; isLocal != nil && once {
+		if pol, err := f.fs.inherited.policyOf(ctx, f.n); err == nil && len(pol.Copies) > 0 && pol.Copies[0].K == 0 && isLocal(pol.Copies) {
 			return min(directReadAhead, f.fs.o.ReadAheadBytes)
 		}
 	}

@@ -38,5 +38,16 @@ func prefetcherFor(ctx context.Context, v *volume) vfs.Prefetcher {
 	if blob.IsUncached(ctx) {
 		return nil
 	}
+	if blob.IsReadOnce(ctx) {
+		return oncePrefetcher{v.o.Blob}
+	}
 	return v.o.Blob
+}
+
+// oncePrefetcher prefetches for a read with blob.ReadOnce.
+type oncePrefetcher struct{ b Blob }
+
+// Prefetch implements vfs.Prefetcher.
+func (p oncePrefetcher) Prefetch(vol fsapi.VolumeID, exts []fsapi.Extent) int {
+	return p.b.ReadAhead(vol, exts, true)
 }
