@@ -273,3 +273,37 @@ func TestLargeReadsPassThePageCacheOnce(t *testing.T) {
 		t.Errorf("%d bytes for a reader without a cache bypassed the page cache", direct)
 	}
 }
+
+// The kernel has several reads of one handle in flight. They share its prefetches, while a writer syncs.
+func TestParallelScanBesideRandomWrites(t *testing.T) {
+	const size, readers = 16 << 20, 4
+	r := newRig(t, rigOptions{blob: func(o *blob.Options) {
+		o.Drives, o.JournalMaxBytes = blob.NewDriveSet(blobtest.NewDrive(1).OfKind("dir")), 64<<10
+	}})
+	m := newImage(r, noise(1, size))
+	for range 20 {
+		m.scatter(32)
+		m.sync()
+	}
+	r.blob.DropCaches()
+	var next atomic.Int64
+	var wg sync.WaitGroup
+	for range readers {
+		wg.Go(func() {
+			p := make([]byte, 512<<10)
+			for off := next.Add(512<<10) - 512<<10; off < size; off = next.Add(512<<10) - 512<<10 {
+				if _, err := m.f.ReadAt(vfs.WithCallerCache(r.ctx), p, off); err != nil || !bytes.Equal(p, m.data[off:][:len(p)]) {
+					t.Errorf("other bytes from %d: %v", off, err)
+				}
+			}
+		})
+	}
+	for range 4 { // the same bytes, so that the readers know what to expect
+		for _, at := range m.rand.Perm(size / dbPage)[:64] {
+			r.write(m.f, m.data[at*dbPage:][:dbPage], int64(at*dbPage))
+		}
+		m.sync()
+	}
+	wg.Wait()
+	m.scan(r.ctx)
+}
