@@ -334,9 +334,11 @@ func (d *dirLease) setModeByACL(ctx context.Context, c *fsapi.Cred, ino fsapi.In
 	}
 	bits, minimal := acl.Mode()
 	a, ok := d.attr(ctx, ino)
-	if ok = ok && minimal && a.Type != fsapi.TypeSymlink; ok {
-		_, ok = d.setattr(ctx, c, ino, &vfs.SetAttr{Mode: new(a.Mode&^0o777 | bits)})
+	if !ok || !minimal || a.Type == fsapi.TypeSymlink {
+		return false
 	}
+	mode := a.Mode&^0o777 | bits
+	_, ok = d.setattr(ctx, c, ino, &vfs.SetAttr{Mode: &mode})
 	return ok
 }
 
