@@ -134,7 +134,7 @@ func leaseDir(ctx context.Context, s *session, q *message.LeaseDir) (message.Mes
 				e.Attr = fsapi.Attr{} // another mount's lease may be hiding a change
 			}
 		}
-		m.Entries.Xattrs = xattrsOfEntries(ctx, s, dir.Entries)
+		m.Entries.Xattrs = xattrsOfEntries(ctx, s, dir.Entries, false)
 		grant(inos...)
 		return nil
 	})

@@ -59,7 +59,7 @@ func readDir(ctx context.Context, s *session, req *message.ReadDir) (_ message.M
 			return true
 		})
 		if req.Dir != 0 && req.WantLease && err == nil { // a handle may have buffered its entries before the lease
-			out.Xattrs, inos = xattrsOfEntries(ctx, s, out.List), append(inos, req.Dir)
+			out.Xattrs, inos = xattrsOfEntries(ctx, s, out.List, req.SkipXattrs), append(inos, req.Dir)
 			out.Unannounced = s.vol.Local.InHistory(ctx, req.Dir)
 		}
 		grant(inos...) // "." is the directory
@@ -145,15 +145,15 @@ func readXattrs(ctx context.Context, s *session, ino fsapi.Ino) (*message.Xattrs
 }
 
 // xattrsOfEntries returns message.Entries.Xattrs for the entries that have attributes, up to pageBytes. The entries must have been
-// read under the same withLease.
-func xattrsOfEntries(ctx context.Context, s *session, list []fsapi.Dirent) []*message.Xattrs {
+// read under the same withLease. With skip, it only says which have none.
+func xattrsOfEntries(ctx context.Context, s *session, list []fsapi.Dirent, skip bool) []*message.Xattrs {
 	all, none, size := make([]*message.Xattrs, len(list)), &message.Xattrs{}, 0
 	for i := range list {
 		switch e := &list[i]; {
 		case e.Attr.Ino != e.Ino || e.Name == "..":
 		case e.NoXattrs:
 			all[i] = none
-		case size < pageBytes:
+		case !skip && size < pageBytes:
 			if x, err := readXattrs(ctx, s, e.Ino); err == nil {
 				all[i], size = x, size+len(message.Marshal(x))
 			}

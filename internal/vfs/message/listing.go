@@ -17,6 +17,8 @@ type ReadDir struct {
 	Cred fsapi.Cred
 	// Prefetch is as in ReadSmall.
 	Prefetch bool
+	// SkipXattrs leaves out the extended attributes of the entries that have any.
+	SkipXattrs bool
 }
 
 // Fields implements Message.
@@ -31,6 +33,7 @@ func (m *ReadDir) Fields(c *Coder) {
 	num(c, &m.Dir)
 	cred(c, &m.Cred)
 	flag(c, &m.Prefetch)
+	flag(c, &m.SkipXattrs)
 }
 
 // Entries is the reply to ReadDir.

@@ -76,6 +76,8 @@ type cacheEntry struct {
 	parent    *message.DirName // the result of Parent; nil: not cached
 	listing   []listedName     // the first entries of the directory, in the server's order
 	listedAll bool             // listing has them all
+	// xattrsFreshUntil is the Options.SinceBoot until which a new listing skips the extended attributes of the entries.
+	xattrsFreshUntil time.Duration
 
 	// These need only the lease on the permissions.
 	xattrs *message.Xattrs // immutable; nil: not known

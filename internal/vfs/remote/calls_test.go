@@ -361,3 +361,33 @@ func TestCostOfSharedDirectory(t *testing.T) {
 		}
 	})
 }
+
+// Samba lists a directory for each file that it creates. The server must not read all extended attributes each time.
+func TestRelistingSkipsXattrs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const dos = "user.DOSATTRIB"
+		m, ctx := newMeter(newRig(t)), t.Context()
+		fs := m.client(leasing)
+		put := func(name string) fsapi.Ino {
+			m.unpack(fs, fsapi.RootIno, name)
+			a, err := fs.Lookup(ctx, mounted, fsapi.RootIno, name)
+			m.ok(errors.Join(err, fs.Setxattr(ctx, mounted, a.Ino, dos, []byte(name), 0)))
+			m.list(fs, fsapi.RootIno)
+			return a.Ino
+		}
+		has := func(ino fsapi.Ino, want string) {
+			if v, err := fs.Getxattr(ctx, mounted, ino, dos); string(v) != want {
+				t.Errorf("got %q, %v; want %q", v, err, want)
+			}
+		}
+		first, second := put("first"), put("second")
+		m.costs("a file of the first listing", 0, 0, func() { has(first, "first") })
+		before := m.calls.Load()
+		if has(second, "second"); m.calls.Load() == before {
+			t.Error("the second listing brought extended attributes")
+		}
+		time.Sleep(time.Second)
+		third := put("third")
+		m.costs("a file of a listing after a pause", 0, 0, func() { has(third, "third") })
+	})
+}

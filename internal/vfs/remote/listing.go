@@ -3,6 +3,7 @@ package remote
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs/message"
@@ -51,12 +52,26 @@ func (c *cache) fillListing(startSeq uint64, dir fsapi.Ino, q *message.ReadDir, 
 			return
 		}
 		entry.listing, entry.listedAll = entry.listing[:first], m.End
+		if m.End && !q.SkipXattrs {
+			entry.xattrsFreshUntil = c.fs.o.SinceBoot() + xattrsInterval
+		}
 		for i := range m.List {
 			e := &m.List[i]
 			entry.listing = append(entry.listing, listedName{e.Name, e.Ino, e.Type, e.Cookie})
 		}
 	})
 	c.fillEntries(startSeq, dir, first, m)
+}
+
+// xattrsInterval is how often a directory that only this FS changes is listed with extended attributes. Samba lists a directory
+// for each file that it creates there, and those of the older files are still cached then.
+const xattrsInterval = time.Second
+
+func (c *cache) hasFreshXattrs(dir fsapi.Ino) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	entry := c.entries[dir]
+	return entry != nil && c.fs.o.SinceBoot() < entry.xattrsFreshUntil
 }
 
 // indexAfter returns the index in the cached listing that follows a cookie, if the listing reaches that far.
@@ -126,7 +141,7 @@ func (fs *FS) cachedPage(ctx context.Context, dir fsapi.Ino, cookie uint64, attr
 func (fs *FS) readDir(ctx context.Context, dir fsapi.Ino, q *message.ReadDir) (*message.Entries, error) {
 	startSeq, wantLease := fs.cache.beginFill(dir)
 	if q.WantLease = wantLease && (q.Cookie == 0 || q.Dir != 0); q.WantLease {
-		q.Limit = max(q.Limit, leasedEntries)
+		q.Limit, q.SkipXattrs = max(q.Limit, leasedEntries), fs.cache.hasFreshXattrs(dir)
 	}
 	var m message.Entries
 	if err := fs.call(ctx, message.OpReadDir, q, &m); err != nil {
