@@ -30,9 +30,9 @@ func (c *accessPolicySetCmd) Run(g *globals) error {
 	var text []byte
 	var err error
 	if c.File == "-" {
-		text, err = io.ReadAll(os.Stdin)
+		text, err = textfile.ReadAll(os.Stdin, "standard input")
 	} else {
-		text, err = os.ReadFile(c.File)
+		text, err = textfile.Read(c.File)
 	}
 	if err != nil {
 		return err

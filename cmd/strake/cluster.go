@@ -92,7 +92,7 @@ func (c *clusterJoinCmd) invite(in io.Reader) (string, error) {
 	if c.Invite != "-" {
 		return c.Invite, nil
 	}
-	b, err := io.ReadAll(io.LimitReader(in, 64<<10))
+	b, err := textfile.ReadAll(in, "standard input")
 	return strings.TrimPrefix(textfile.Value(b), "strake cluster join "), fsapi.Wrap(fsapi.IO, err, "read the invite")
 }
 

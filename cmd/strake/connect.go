@@ -90,7 +90,7 @@ func (c *connectCmd) prepare(g *globals, file connection.File) (o connection.Joi
 	host, _, _ = strings.Cut(host, ".")
 	o = connection.JoinOptions{Code: c.Code, Address: cmp.Or(c.Address, g.Server), Search: searchNetwork, Name: cmp.Or(c.Name, host, "computer")}
 	if g.CA != "" {
-		pem, err := os.ReadFile(g.CA)
+		pem, err := textfile.Read(g.CA)
 		if err != nil {
 			return o, fsapi.Wrap(fsapi.Invalid, err, "read the certificates to trust")
 		}

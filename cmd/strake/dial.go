@@ -93,7 +93,7 @@ func (g *globals) readToken() error {
 	if g.TokenFile == "" {
 		return nil
 	}
-	b, err := os.ReadFile(g.TokenFile)
+	b, err := textfile.Read(g.TokenFile)
 	if err != nil {
 		return fsapi.Wrap(fsapi.Invalid, err, "read the token")
 	}
@@ -171,7 +171,7 @@ func trusted() []string {
 	if err != nil {
 		return nil
 	}
-	b, _ := os.ReadFile(name) // an unreadable file trusts no server
+	b, _ := textfile.Read(name) // an unreadable file trusts no server
 	return strings.Fields(string(textfile.Decode(b)))
 }
 

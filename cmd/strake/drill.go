@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
+	"github.com/strakefs/strake/internal/core/textfile"
 	"github.com/strakefs/strake/internal/core/units"
 )
 
@@ -69,7 +70,7 @@ func (c *drillCmd) request() (req api.Drill, err error) {
 	case c.Kit != "":
 		req.Key, err = readKit(c.Kit) // the server would take a mistyped kit for a key file
 	case c.KeyFile != "":
-		if req.Key, err = os.ReadFile(c.KeyFile); err == nil && len(req.Key) == 0 {
+		if req.Key, err = textfile.Read(c.KeyFile); err == nil && len(req.Key) == 0 {
 			err = fsapi.Errorf(fsapi.Invalid, "the key file %s is empty", c.KeyFile)
 		}
 	case c.PasswordFile != "":

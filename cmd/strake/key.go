@@ -50,7 +50,7 @@ func (c *keyPasswdCmd) Run(g *globals) error {
 	if _, err := client.Invoke(g.ctx, g.client(), apiv1.SetKeyringPassword, api.Passwd{Old: old, New: fresh}); err != nil {
 		return err
 	}
-	b, err := os.ReadFile(generated)
+	b, err := textfile.Read(generated)
 	fileUpdated := err == nil && string(textfile.TrimEnd(textfile.Decode(b))) == string(textfile.TrimEnd([]byte(fresh)))
 	if fileUpdated && g.Server == "" {
 		return g.out.done(api.Empty{}, "the password was changed, in %s, too: keep a new copy of that file elsewhere", generated)
@@ -110,7 +110,7 @@ func newPassword(file string) (string, error) {
 // error that suggests flag.
 func readPassword(file, prompt, flag string) (string, error) {
 	if file != "" {
-		b, err := os.ReadFile(file)
+		b, err := textfile.Read(file)
 		if err != nil {
 			return "", err
 		}

@@ -23,7 +23,7 @@ func (c *mountCmd) secret() (string, error) {
 	}
 	secret := os.Getenv(secretEnv)
 	if c.SecretFile != "" {
-		b, err := os.ReadFile(c.SecretFile)
+		b, err := textfile.Read(c.SecretFile)
 		if err != nil {
 			return "", fsapi.Wrap(fsapi.Invalid, err, "read the secret")
 		}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"os"
 	"time"
 
 	"github.com/strakefs/strake/internal/client"
@@ -35,13 +34,13 @@ type sourceFlags struct {
 
 func (f *sourceFlags) request(volume string) (api.ReplicaCreate, error) {
 	req := api.ReplicaCreate{Volume: volume, Server: f.From, Source: f.Source, ReplicaName: f.As, MaxLagSeconds: int64(time.Duration(f.MaxLag) / time.Second)}
-	b, err := os.ReadFile(f.FromToken)
+	b, err := textfile.Read(f.FromToken)
 	if err != nil {
 		return req, fsapi.Wrap(fsapi.Invalid, err, "read the token")
 	}
 	req.Token = textfile.Value(b)
 	if f.FromCA != "" {
-		if b, err = os.ReadFile(f.FromCA); err != nil {
+		if b, err = textfile.Read(f.FromCA); err != nil {
 			return req, fsapi.Wrap(fsapi.Invalid, err, "read the certificates to trust")
 		}
 		req.CA = string(textfile.Decode(b))

@@ -107,7 +107,7 @@ func (c *Client) Err() error { return c.err }
 // Trust adds the certificate authorities in a PEM file to the system's. If the file is unusable, every request
 // fails.
 func (c *Client) Trust(caFile string) {
-	pem, err := os.ReadFile(caFile)
+	pem, err := textfile.Read(caFile)
 	if err != nil {
 		c.err = fsapi.Wrap(fsapi.IO, err, "read the certificates to trust")
 		return

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"os"
 	"path/filepath"
 	"sync/atomic"
 
@@ -111,7 +110,7 @@ func requireClientCerts(t *tls.Config, c *config.NBD) error {
 	if t == nil || c.ClientCA == "" {
 		return nil
 	}
-	pem, err := os.ReadFile(c.ClientCA)
+	pem, err := textfile.Read(c.ClientCA)
 	if err != nil {
 		return fsapi.Errorf(fsapi.Invalid, "nbd.client_ca: %w", err)
 	}

@@ -3,7 +3,6 @@ package daemon
 import (
 	"context"
 	"errors"
-	"os"
 	"strings"
 	"sync"
 
@@ -123,7 +122,7 @@ func (n *bucketVolumes) hooks() (map[string]s3.Webhook, error) {
 	for _, w := range n.cfg.Webhooks {
 		h := s3.Webhook{URL: w.URL}
 		if w.TokenFile != "" {
-			b, err := os.ReadFile(w.TokenFile)
+			b, err := textfile.Read(w.TokenFile)
 			if err != nil {
 				return nil, fsapi.Errorf(fsapi.Invalid, "webhook %s: token_file: %w", w.Name, err)
 			}

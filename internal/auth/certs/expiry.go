@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/telemetry"
+	"github.com/strakefs/strake/internal/core/textfile"
 )
 
 // servedCert is a certificate that a door presents to clients.
@@ -40,11 +40,11 @@ func leafOf(c *tls.Certificate, err error) (*x509.Certificate, error) {
 
 // leafIn returns the first certificate in a PEM file, which may begin with a key.
 func leafIn(path string) (*x509.Certificate, error) {
-	text, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	if err != nil {
 		return nil, err
 	}
-	for b, rest := pem.Decode(text); b != nil; b, rest = pem.Decode(rest) {
+	for b, rest := pem.Decode(textfile.Decode(text)); b != nil; b, rest = pem.Decode(rest) {
 		if b.Type == "CERTIFICATE" {
 			return x509.ParseCertificate(b.Bytes)
 		}

@@ -59,11 +59,11 @@ func (t *certificate) keys() string {
 }
 
 func (t *certificate) load() (*tls.Certificate, error) {
-	cert, err := os.ReadFile(t.cert)
+	cert, err := textfile.Read(t.cert)
 	if err != nil {
 		return nil, err
 	}
-	key, err := os.ReadFile(t.key)
+	key, err := textfile.Read(t.key)
 	if err != nil {
 		return nil, err
 	}

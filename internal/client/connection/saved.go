@@ -11,6 +11,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/textfile"
 )
 
 // Saved is the stored result of pairing: the server's identity and addresses, this computer's access key, and the
@@ -45,7 +46,7 @@ func DefaultFile() (File, error) {
 // Load reads the file. It returns fsapi.NotExist if this computer is not paired, and fsapi.Corrupt if the file is
 // damaged.
 func (f File) Load() (*Saved, error) {
-	b, err := os.ReadFile(string(f))
+	b, err := textfile.Read(string(f))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fsapi.Errorf(fsapi.NotExist, "this computer is not connected to a server: "+
 			"get a code from the console or 'strake pair', and run 'strake connect CODE'")

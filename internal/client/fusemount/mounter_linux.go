@@ -21,6 +21,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/mountinfo"
+	"github.com/strakefs/strake/internal/core/textfile"
 )
 
 // Type is the file system type of Strake's FUSE mounts in the mount table.
@@ -64,7 +65,7 @@ func New(o Options) (*Mounter, error) {
 	var authorities []byte
 	if o.CA != "" {
 		var err error
-		if authorities, err = os.ReadFile(o.CA); err != nil {
+		if authorities, err = textfile.Read(o.CA); err != nil {
 			return nil, fsapi.Wrap(fsapi.Invalid, err, "read the certificates to trust")
 		}
 	}

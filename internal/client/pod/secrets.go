@@ -8,11 +8,11 @@ import (
 	"encoding/json"
 	"net"
 	"net/http"
-	"os"
 	"path/filepath"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/textfile"
 )
 
 // Secrets reads and updates the Kubernetes Secrets in the pod's namespace.
@@ -34,11 +34,11 @@ type APIServer struct {
 
 // InCluster returns a client that uses the pod's service account. It returns fsapi.Invalid outside a pod.
 func InCluster(getenv func(string) string) (*APIServer, error) {
-	namespace, err := os.ReadFile(filepath.Join(serviceAccountDir, "namespace"))
+	namespace, err := textfile.Read(filepath.Join(serviceAccountDir, "namespace"))
 	if err != nil {
 		return nil, fsapi.Errorf(fsapi.Invalid, "not in a pod with a service account: outside Kubernetes, run 'strake serve': %w", err)
 	}
-	ca, err := os.ReadFile(filepath.Join(serviceAccountDir, "ca.crt"))
+	ca, err := textfile.Read(filepath.Join(serviceAccountDir, "ca.crt"))
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +86,7 @@ func (a *APIServer) Patch(ctx context.Context, name string, keys map[string]stri
 }
 
 func (a *APIServer) call(ctx context.Context, method, name string, body []byte) (s secret, err error) {
-	token, err := os.ReadFile(filepath.Join(serviceAccountDir, "token")) // read each time, because kubelet rotates it
+	token, err := textfile.Read(filepath.Join(serviceAccountDir, "token")) // read each time, because kubelet rotates it
 	if err != nil {
 		return s, err
 	}

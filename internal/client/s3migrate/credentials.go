@@ -3,11 +3,11 @@ package s3migrate
 import (
 	"cmp"
 	"encoding/json"
-	"os"
 	"path/filepath"
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/textfile"
 )
 
 // FromVariables returns a Server for address, with credentials from the AWS_* variables or else from
@@ -27,12 +27,12 @@ func FromVariables(address string, get func(name string) string) (Server, error)
 
 // FromFile is FromVariables with the lines NAME=VALUE of a file, such as /etc/default/minio.
 func FromFile(address, file string) (Server, error) {
-	text, err := os.ReadFile(file)
+	text, err := textfile.Read(file)
 	if err != nil {
 		return Server{}, err
 	}
 	variables := map[string]string{}
-	for line := range strings.Lines(string(text)) {
+	for line := range strings.Lines(string(textfile.Decode(text))) {
 		name, value, _ := strings.Cut(strings.TrimPrefix(strings.TrimSpace(line), "export "), "=")
 		value = strings.TrimSpace(value)
 		if n := len(value); n >= 2 && value[0] == value[n-1] && (value[0] == '"' || value[0] == '\'') {
@@ -58,9 +58,9 @@ func FromAlias(name string, getenv func(name string) string) (Server, error) {
 	var config struct {
 		Aliases map[string]struct{ URL, AccessKey, SecretKey, SessionToken string }
 	}
-	text, err := os.ReadFile(file)
+	text, err := textfile.Read(file)
 	if err == nil {
-		err = json.Unmarshal(text, &config)
+		err = json.Unmarshal(textfile.Decode(text), &config)
 	}
 	if err != nil {
 		return Server{}, fsapi.Errorf(fsapi.Invalid, "the aliases of mc cannot be read (%v): set MC_CONFIG_DIR, or use --from", err)

@@ -104,7 +104,8 @@ func (r *journal) add(line string) error {
 func readJournal(in io.Reader) (*journalState, error) {
 	p := &journalState{files: map[uint32]*fileProgress{}}
 	b := bufio.NewReader(in)
-	head, err := b.ReadString('\n')
+	first, err := b.ReadSlice('\n') // bounded by the buffer, since this may be any file
+	head := string(first)
 	if err == nil {
 		_, err = fmt.Sscanf(strings.TrimPrefix(head, journalMagic), "%d\n", &p.seed)
 	}

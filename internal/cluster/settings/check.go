@@ -3,6 +3,7 @@ package settings
 import (
 	"errors"
 	"maps"
+	"os"
 	"slices"
 	"strings"
 
@@ -11,7 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/textfile"
 )
 
 // Check returns an error if this node could not honour s. It changes nothing. It examines only the settings that
@@ -51,7 +52,7 @@ func (x *Node) checkFiles(was map[string]string, now *config.Config) error {
 		if files[key] == was[key] {
 			continue
 		}
-		if _, err := osfs.ReadFile(x.fs, files[key]); err != nil {
+		if err := x.checkReadable(files[key]); err != nil {
 			errs = append(errs, fsapi.InField(key, fsapi.Errorf(fsapi.Invalid, "%s: %w (put the file there, readable by the server's user)", key, err)))
 		}
 	}
@@ -67,4 +68,15 @@ func (x *Node) checkFiles(was map[string]string, now *config.Config) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// checkReadable reads a file as the server will, with the same size limit.
+func (x *Node) checkReadable(path string) error {
+	f, err := x.fs.OpenFile(path, os.O_RDONLY, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	_, err = textfile.ReadAll(f, path)
+	return err
 }

@@ -1,7 +1,7 @@
 // Package textfile reads text as people, editors and systems save it: with or
 // without a byte-order mark, in UTF-8 or UTF-16, with any line ends.
 //
-// It owns: detecting the encoding, and trimming. It must not know what the text means.
+// It owns: the size limit, detecting the encoding, and trimming. It must not know what the text means.
 package textfile
 
 import (

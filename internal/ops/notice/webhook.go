@@ -11,7 +11,6 @@ import (
 	"mime"
 	"net/http"
 	"net/url"
-	"os"
 	"regexp"
 	"strings"
 	"time"
@@ -60,7 +59,7 @@ func newTLSConfig(caFile string) (*tls.Config, error) {
 	if caFile == "" {
 		return c, nil
 	}
-	pem, err := os.ReadFile(caFile)
+	pem, err := textfile.Read(caFile)
 	if err != nil {
 		return nil, fsapi.Errorf(fsapi.Invalid, "ca_file: %w", err)
 	}
@@ -75,7 +74,7 @@ func newTLSConfig(caFile string) (*tls.Config, error) {
 
 // readSecret reads a password or token. It is called for each message, so that a new secret needs no restart.
 func readSecret(path string) (string, error) {
-	b, err := os.ReadFile(path)
+	b, err := textfile.Read(path)
 	if err != nil {
 		return "", fsapi.Wrap(fsapi.Invalid, err, "read a secret")
 	}

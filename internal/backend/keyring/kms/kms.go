@@ -143,7 +143,7 @@ func trust(fsys osfs.FS, file string) (*tls.Config, error) {
 	return &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}, nil
 }
 
-// maxSmall limits the size of credential files and responses, in bytes.
+// maxSmall limits the size of responses, in bytes.
 const maxSmall = 1 << 20
 
 // readSmall reads a file of credentials.
@@ -157,7 +157,7 @@ func readSmall(fsys osfs.FS, path string) ([]byte, error) {
 		return nil, fsapi.Wrap(kind, err, "read "+path)
 	}
 	defer f.Close()
-	b, err := io.ReadAll(io.LimitReader(f, maxSmall))
+	b, err := textfile.ReadAll(f, "it")
 	return textfile.Decode(b), fsapi.Wrap(fsapi.IO, err, "read "+path)
 }
 

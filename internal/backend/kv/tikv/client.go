@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -17,6 +16,7 @@ import (
 	pd "github.com/tikv/pd/client"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/textfile"
 )
 
 // Client is a connection to a TiKV cluster and its placement driver (PD), scoped to one store's key prefix.
@@ -94,7 +94,7 @@ func (t TLS) validate() error {
 		if path == "" {
 			continue
 		}
-		if _, err := os.ReadFile(path); err != nil {
+		if _, err := textfile.Read(path); err != nil {
 			return fsapi.Wrap(fsapi.Invalid, err, "engine: read a file for TLS")
 		}
 	}

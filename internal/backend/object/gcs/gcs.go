@@ -102,7 +102,7 @@ func (o Options) credentials(ctx context.Context) (oauth2.TokenSource, error) {
 		}
 		return found.TokenSource, nil
 	}
-	text, err := os.ReadFile(o.CredentialsFile)
+	text, err := textfile.Read(o.CredentialsFile)
 	if err != nil {
 		return nil, fsapi.Errorf(fsapi.Unauthorized, "gcs: credentials: %w", err)
 	}
