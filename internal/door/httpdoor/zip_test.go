@@ -4,9 +4,12 @@ import (
 	"archive/zip"
 	"bytes"
 	"context"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -65,7 +68,7 @@ func TestZip(t *testing.T) {
 	for _, f := range z.File {
 		names[f.Name] = f
 	}
-	if len(names) != 4 || names["d/"] == nil || names["d/.._.._up"] == nil || names["d/z"] == nil {
+	if len(names) != 5 || names[ZipNotes] == nil || names["d/"] == nil || names["d/.._.._up"] == nil || names["d/z"] == nil {
 		t.Errorf("the zip file has %v", names)
 	}
 	if f := names["d/empty/"]; f == nil || !f.Modified.Equal(when) {
@@ -80,6 +83,7 @@ func TestUnzip(t *testing.T) {
 	b := zipped(t,
 		vfs.Op{Kind: vfs.OpPut, Path: "/d/run"}, vfs.Op{Kind: vfs.OpSetattr, Path: "/d/run", Set: vfs.SetAttr{Mode: &mode}},
 		vfs.Op{Kind: vfs.OpPut, Path: "/d/caf\xe9"}, vfs.Op{Kind: vfs.OpPut, Path: "/d/日本"},
+		vfs.Op{Kind: vfs.OpSymlink, Path: "/d/link", Target: "run"},
 	)
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "z.zip"), b, 0o600); err != nil {
@@ -90,9 +94,53 @@ func TestUnzip(t *testing.T) {
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
+	if target, err := os.Readlink(filepath.Join(dir, "d", "link")); target != "run" {
+		t.Errorf("the link leads to %q: %v", target, err)
+	}
 	for name, want := range map[string]os.FileMode{"run": 0o755, "caf\xe9": 0o644, "日本": 0o644} {
 		if i, err := os.Stat(filepath.Join(dir, "d", name)); err != nil || i.Mode() != want {
 			t.Errorf("%q: %v, %v", name, i, err)
+		}
+	}
+}
+
+// Every file gets a name of its own, and the notes say what is missing or has another name.
+func TestZipNamesAndNotes(t *testing.T) {
+	fs := model.New(model.Options{})
+	var ops []vfs.Op
+	for _, p := range []string{`a\b`, "a_b", `x\_/f`, `x_\/f`, ZipNotes, "private"} {
+		ops = append(ops, vfs.Op{Kind: vfs.OpPut, Path: "/" + p, Data: []byte(p), Parents: true})
+	}
+	ops = append(ops, vfs.Op{Kind: vfs.OpSetattr, Path: "/private", Set: vfs.SetAttr{Mode: new(uint32(0o600))}})
+	_, err := fs.Batch(t.Context(), fsapi.Root, ops)
+	if err == nil {
+		_, err = fs.Mknod(t.Context(), fsapi.Root, fsapi.RootIno, "pipe", vfs.NewNode{Type: fsapi.TypeFIFO, Mode: 0o644})
+	}
+	var b bytes.Buffer
+	if err == nil {
+		paths := []string{`a\b`, "a_b", "a_b", `x\_/f`, `x_\`, `x_\/f`, ZipNotes, "private", "pipe"}
+		err = ZipSelection(t.Context(), &b, fs, &fsapi.Cred{Uid: 7, Gid: 7}, "/", slices.Values(paths))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	z, err := zip.NewReader(bytes.NewReader(b.Bytes()), int64(b.Len()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for _, f := range z.File {
+		r, _ := f.Open()
+		content, _ := io.ReadAll(r)
+		got = append(got, f.Name+"="+string(content))
+	}
+	want := []string{`a_b (2)=a\b`, "a_b=a_b", ZipNotes + "=" + ZipNotes, `x__/f=x\_/f`, "x__ (2)/=", `x__ (2)/f=x_\/f`}
+	if !slices.Equal(got[:len(got)-1], want) {
+		t.Errorf("the zip file has %q, want %q", got, want)
+	}
+	for _, text := range []string{"strake-notes (2).txt=", `left out: "pipe"`, `left out: "private"`, `renamed: "a\\b" is "a_b (2)"`} {
+		if notes := got[len(got)-1]; !strings.Contains(notes, text) {
+			t.Errorf("the notes lack %s: %s", text, notes)
 		}
 	}
 }

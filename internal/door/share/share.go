@@ -245,7 +245,7 @@ func (p *resource) folder(w http.ResponseWriter, r *http.Request) error {
 		if r.Method == http.MethodHead {
 			return nil
 		}
-		return httpdoor.Zip(r.Context(), w, p.fs, cred, p.attr.Ino, p.name())
+		return httpdoor.ZipWithoutSymlinks(r.Context(), w, p.fs, cred, p.attr.Ino, p.name())
 	case !strings.HasSuffix(r.URL.Path, "/"): // the page's relative links need the trailing slash
 		http.Redirect(w, r, (&url.URL{Path: r.URL.Path + "/"}).String(), http.StatusSeeOther)
 		return nil

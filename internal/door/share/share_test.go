@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/audit"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/model"
 )
@@ -153,7 +154,7 @@ func TestShare(t *testing.T) {
 		names = append(names, f.Name)
 	}
 	slices.Sort(names)
-	want := []string{"photos/", "photos/2026/", "photos/2026/a b?#.jpg", "photos/" + evil, "photos/page.html"}
+	want := []string{"photos/", "photos/2026/", "photos/2026/a b?#.jpg", "photos/" + evil, "photos/page.html", httpdoor.ZipNotes}
 	slices.Sort(want)
 	if !slices.Equal(names, want) {
 		t.Errorf("the zip file has %q, want %q", names, want)
