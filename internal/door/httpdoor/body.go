@@ -72,27 +72,3 @@ func Receive(ctx context.Context, f vfs.File, off int64, body io.Reader, length 
 		}
 	}
 }
-
-// CopyXattrs copies from src to dst the extended attributes for which wanted returns true.
-func CopyXattrs(ctx context.Context, from vfs.FS, c *fsapi.Cred, src fsapi.Ino, to vfs.FS, dst fsapi.Ino, wanted func(name string) bool) error {
-	list, err := from.Listxattr(ctx, c, src)
-	if err != nil {
-		return err
-	}
-	for _, n := range list {
-		if !wanted(n) {
-			continue
-		}
-		v, err := from.Getxattr(ctx, c, src, n)
-		if errors.Is(err, fsapi.NoAttr) { // removed meanwhile
-			continue
-		}
-		if err == nil {
-			err = to.Setxattr(ctx, c, dst, n, v, 0)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}

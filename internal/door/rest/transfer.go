@@ -113,11 +113,14 @@ func (t *transfer) merge(ctx context.Context, from fsapi.Ino, e *fsapi.Dirent, i
 		}
 	}
 	err := httpdoor.EachEntry(ctx, t.fs, cred, e.Attr.Ino, func(child *fsapi.Dirent) error {
-		if err := vfs.Interrupted(ctx); err != nil || httpdoor.ReservedForS3(child.Name) || vfs.IsUploadTemp(child.Name) {
+		if err := vfs.Interrupted(ctx); err != nil || !httpdoor.IsContent(child.Name) {
 			return err
 		}
 		return t.entry(ctx, e.Attr.Ino, child, into.Ino, child.Name)
 	})
+	if hides, _ := t.fs.HidesKeys(ctx, cred, e.Attr.Ino); hides && err == nil {
+		err = fsapi.Errorf(fsapi.NotPermitted, "%q was merged without its S3 keys that are not valid paths: copy those with an S3 client", e.Name)
+	}
 	if err != nil || !t.move {
 		return err
 	}
@@ -147,6 +150,10 @@ func (t *transfer) apply(ctx context.Context, from fsapi.Ino, e *fsapi.Dirent, t
 		return errors.Join(err, t.fs.Discard(ctx, cred, to, temp))
 	}
 	t.dirty[to] = true
+	if len(c.Omitted) > 0 {
+		first := c.Omitted[0]
+		return fsapi.Errorf(fsapi.KindOf(first.Err), "%q was copied, but not all of %q: %w", name, path.Join(e.Name, first.Path), first.Err)
+	}
 	return nil
 }
 

@@ -23,8 +23,9 @@ type failure struct {
 
 // remover deletes a tree. It continues after errors, and collects them for the multistatus response.
 type remover struct {
-	q        *request
-	copier   *httpdoor.Copier // set if the tree is the source of a MOVE: everything that it has not copied stays
+	q *request
+	// moved is set if the tree is the source of a MOVE. An entry for which it returns an error stays.
+	moved    func(name string, a *fsapi.Attr) error
 	failures []failure
 	failed   int
 }
@@ -42,18 +43,20 @@ func (r *remover) record(href string, err error) bool {
 
 // remove deletes p and its descendants, and reports whether p is gone.
 func (r *remover) remove(p *resource) bool {
-	if r.copier != nil && httpdoor.ReservedForS3(p.name) {
-		return true // removing its directory will fail, and the response reports that
+	if r.moved != nil && httpdoor.ReservedForS3(p.name) && !httpdoor.IsContent(p.name) {
+		return true // if it keeps its directory from being removed, the response reports that
 	}
-	if copier := r.copier; copier != nil && vfs.IsUploadTemp(p.name) { // unfinished, so it is deleted without a copy
-		r.copier = nil
-		defer func() { r.copier = copier }()
+	if moved := r.moved; moved != nil && vfs.IsUploadTemp(p.name) { // unfinished, so it is deleted without a copy
+		r.moved = nil
+		defer func() { r.moved = moved }()
 	}
 	if !p.isDir() {
 		return r.record(p.href, r.unlink(p))
 	}
-	if r.copier != nil && !r.copier.HasCopied(&p.attr) {
-		return r.record(p.responseHref(), errChangedDuringMove(p.name))
+	if r.moved != nil {
+		if err := r.moved(p.name, &p.attr); err != nil {
+			return r.record(p.responseHref(), err)
+		}
 	}
 	empty := true
 	err := httpdoor.EachEntry(r.q.ctx, p.fs, cred, p.attr.Ino, func(e *fsapi.Dirent) error {
@@ -68,21 +71,27 @@ func (r *remover) remove(p *resource) bool {
 	if err != nil && !errors.Is(err, fsapi.Access) { // an empty directory need not be readable
 		return r.record(p.responseHref(), err)
 	}
-	return r.record(p.responseHref(), p.fs.Rmdir(r.q.ctx, cred, p.dir.Ino, p.name))
+	err = p.fs.Rmdir(r.q.ctx, cred, p.dir.Ino, p.name)
+	if errors.Is(err, fsapi.NotEmpty) && r.moved != nil {
+		err = refuse(http.StatusConflict, "%q stays, with new files, unfinished S3 uploads, or S3 keys that are not valid paths: "+
+			"move it again, or move those with an S3 client", p.name)
+	}
+	return r.record(p.responseHref(), err)
 }
 
 // unlink deletes a non-directory. In a MOVE it deletes only the version that was copied.
 func (r *remover) unlink(p *resource) error {
 	ctx := r.q.ctx
-	if r.copier == nil {
+	if r.moved == nil {
 		return p.fs.Unlink(ctx, cred, p.dir.Ino, p.name)
 	}
 	a, err := p.fs.Lookup(ctx, cred, p.dir.Ino, p.name) // deleting another hard link has outdated p.attr.Change
+	if err == nil {
+		err = r.moved(p.name, &a)
+	}
 	switch {
 	case err != nil:
 		return err
-	case !r.copier.HasCopied(&a):
-		return errChangedDuringMove(p.name)
 	case len(p.href) >= maxFailureHref: // a conditional deletion needs the whole path
 		return p.fs.Unlink(ctx, cred, p.dir.Ino, p.name)
 	}
@@ -126,6 +135,10 @@ func (q *request) delete() error {
 	if err := q.may(p, access.DeleteObject); err != nil {
 		return err
 	}
+	if p.leftBy != "" { // a client that empties a folder takes a link in it for a subfolder
+		return refuse(http.StatusForbidden, "%s is behind the symbolic link %s, which leads out of its folder: "+
+			"delete the link, or delete this at its own path, %s", q.displayPath(p), p.leftBy, p.path)
+	}
 	if d := q.r.Header.Get("Depth"); p.isDir() && d != "" && d != "infinity" && d != "Infinity" {
 		return fsapi.Errorf(fsapi.Invalid, "the Depth of a DELETE is infinity")
 	}
@@ -162,11 +175,16 @@ func (q *request) reportRemoval(p *resource, r *remover) error {
 	if r.failed == 1 && r.failures[0].href == p.responseHref() {
 		return r.failures[0].err
 	}
+	return q.reportFailures(r.failures)
+}
+
+// reportFailures sends a 207 response.
+func (q *request) reportFailures(failures []failure) error {
 	q.w.Header().Set("Content-Type", xmlType)
 	q.w.WriteHeader(http.StatusMultiStatus)
 	x := &writer{w: q.w}
 	x.raw(xmlHead + `<D:multistatus xmlns:D="DAV:">`)
-	for _, f := range r.failures {
+	for _, f := range failures {
 		x.raw("<D:response>")
 		x.element("href", f.href)
 		x.status(status(f.err))

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/strakefs/strake/internal/auth/access"
@@ -27,6 +28,7 @@ type resource struct {
 	dir    fsapi.Attr // parent directory; Ino is 0 if it is missing, and for the root
 	name   string     // in dir
 	attr   fsapi.Attr // Ino is 0 if the resource does not exist
+	leftBy string     // the path of a symlink on the way whose directory does not contain the resource; "" if there is none
 	sums   string     // checksums in ownCloud's format, set by findSums; "" if unknown
 }
 
@@ -158,6 +160,7 @@ func (q *request) walk(p *resource, names []string, follow bool) error {
 	for try := 1; ; try++ {
 		w := &walk{ctx: q.ctx, p: p, follow: follow}
 		err := w.run(names)
+		p.leftBy = w.linkThatLeaves()
 		if try == maxAttempts || len(w.attrs) == 0 || err != nil && !errors.Is(err, fsapi.Stale) {
 			return err
 		}
@@ -174,7 +177,7 @@ type walk struct {
 	ctx    context.Context
 	p      *resource
 	follow bool
-	links  int
+	links  []string     // paths of the symlinks that were followed
 	names  []string     // components resolved so far
 	attrs  []fsapi.Attr // attributes of the root, and then of each of names
 }
@@ -210,7 +213,7 @@ func (w *walk) run(todo []string) error {
 			return err
 		}
 		if next.Type == fsapi.TypeSymlink && (w.follow || len(todo) > 0) {
-			if todo, err = w.expandSymlink(&next, todo); err != nil {
+			if todo, err = w.expandSymlink(name, &next, todo); err != nil {
 				return err
 			}
 			continue
@@ -250,8 +253,8 @@ func (w *walk) endUnmapped(name string, todo []string) error {
 }
 
 // expandSymlink prepends the symlink's target to the remaining components.
-func (w *walk) expandSymlink(link *fsapi.Attr, todo []string) ([]string, error) {
-	if w.links++; w.links > maxSymlinks {
+func (w *walk) expandSymlink(name string, link *fsapi.Attr, todo []string) ([]string, error) {
+	if w.links = append(w.links, "/"+strings.Join(append(slices.Clip(w.names), name), "/")); len(w.links) > maxSymlinks {
 		return nil, fsapi.Errorf(fsapi.Loop, "more than %d symbolic links in a path", maxSymlinks)
 	}
 	target, err := w.p.fs.Readlink(w.ctx, link.Ino)
@@ -262,6 +265,16 @@ func (w *walk) expandSymlink(link *fsapi.Attr, todo []string) ([]string, error) 
 		w.names, w.attrs = w.names[:0], w.attrs[:1]
 	}
 	return append(strings.Split(target, "/"), todo...), nil
+}
+
+// linkThatLeaves returns the first symlink that led out of its own directory, or "".
+func (w *walk) linkThatLeaves() string {
+	for _, link := range w.links {
+		if !strings.HasPrefix(w.p.path, parentOf(link)+"/") {
+			return link
+		}
+	}
+	return ""
 }
 
 // checkParent fails with 409 if p's parent collection does not exist.

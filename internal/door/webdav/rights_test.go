@@ -207,7 +207,7 @@ func TestVersionsOfS3(t *testing.T) {
 	if text := r.want(207, "PROPFIND", "/b", "", "Depth: 1"); strings.Contains(text, "s3~") {
 		t.Errorf("they are listed: %s", text)
 	}
-	r.want(201, "COPY", "/b", "", "Destination: BASE/copy")
+	r.want(207, "COPY", "/b", "", "Destination: BASE/copy") // it lacks the key b
 	if tree := r.tree(); strings.Contains(tree, "/copy/.s3~") || !strings.Contains(tree, "/copy/f") {
 		t.Errorf("the copy is %s", tree)
 	}

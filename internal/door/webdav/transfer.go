@@ -19,6 +19,10 @@ type transfer struct {
 	flat     bool // Depth: 0, which copies a collection without its members
 	src, dst *resource
 	copier   *httpdoor.Copier // nil for a rename
+	resumes  bool             // an earlier MOVE made dst, and left a part of src behind
+
+	merged map[fsapi.Ino]bool  // the source directories that resume has entered
+	stays  map[fsapi.Ino]error // why resume did not copy an entry
 }
 
 func (q *request) copy() error { return (&transfer{request: q}).run() }
@@ -27,7 +31,7 @@ func (q *request) move() error { return (&transfer{request: q, move: true}).run(
 // run validates and performs the transfer. A MOVE within a volume is a rename. Otherwise the source is copied
 // to a temporary name, synced and renamed, so readers see either the old destination or the complete new one. A
 // MOVE between volumes deletes its source only after that. Files that other clients have created or written since
-// they were copied stay in the source, and the response reports them.
+// they were copied stay in the source, and the response reports them. Repeating such a MOVE resumes it.
 func (t *transfer) run() (err error) {
 	if t.src, err = t.existingTarget(!t.move); err != nil {
 		return err
@@ -41,6 +45,7 @@ func (t *transfer) run() (err error) {
 	if err := t.checkPaths(); err != nil {
 		return err
 	}
+	t.resumes = t.isResumed()
 	if err := t.checkPermissions(); err != nil {
 		return err
 	}
@@ -51,19 +56,27 @@ func (t *transfer) run() (err error) {
 		return err
 	}
 	replaces := t.dst.exists()
-	if t.move && t.src.fs == t.dst.fs {
+	switch {
+	case t.move && t.src.fs == t.dst.fs:
 		err = t.publish(t.src.dir.Ino, t.src.name, t.src.path)
-	} else {
+	case t.resumes:
+		err = t.resume()
+	default:
 		err = t.copyAndPublish()
 	}
 	if err != nil {
 		return err
 	}
 	defer t.relock(t.dst) // after the source's lock has released the file
+	if t.copier != nil && len(t.copier.NotKept()) > 0 {
+		t.w.Header().Set(notKeptHeader, headerList(t.copier.NotKept()))
+	}
 	if t.move {
 		if done, err := t.finishMove(); !done {
 			return err
 		}
+	} else if len(t.copier.Omitted) > 0 {
+		return t.reportOmitted()
 	}
 	code := http.StatusCreated
 	if replaces {
@@ -71,6 +84,28 @@ func (t *transfer) run() (err error) {
 	}
 	t.w.WriteHeader(code)
 	return nil
+}
+
+// notKeptHeader lists the kinds of metadata that a COPY or MOVE could not give the destination.
+const notKeptHeader = "Strake-Not-Kept"
+
+// headerList joins the first items, percent-encoded, since users choose the names of attributes.
+func headerList(items []string) string {
+	const maxItems = 16
+	items = items[:min(len(items), maxItems)]
+	for i, item := range items {
+		items[i] = url.PathEscape(item)
+	}
+	return strings.Join(items, ", ")
+}
+
+// reportOmitted answers a COPY with the members that its result lacks (RFC 4918, 9.8.3).
+func (t *transfer) reportOmitted() error {
+	var failures []failure
+	for _, o := range t.copier.Omitted[:min(len(t.copier.Omitted), maxFailures)] {
+		failures = append(failures, failure{t.dst.href + escape("/"+o.Path), o.Err})
+	}
+	return t.reportFailures(failures)
 }
 
 // destination resolves the Destination header.
@@ -146,7 +181,7 @@ func (t *transfer) checkPermissions() error {
 			return err
 		}
 	}
-	if dst.exists() && (dst.isDir() || src.isDir()) {
+	if dst.exists() && (dst.isDir() || src.isDir()) && !t.resumes {
 		return dst.fs.MayDiscard(t.ctx, cred, dst.dir.Ino, dst.name)
 	}
 	return nil
@@ -187,6 +222,9 @@ func (t *transfer) copyAndPublish() error {
 			return t.checkPreconditions(t.src)
 		}
 	}
+	if t.move && t.src.isDir() {
+		c.Mark = t.mark()
+	}
 	t.copier = c
 	_, err := c.Copy(t.ctx, t.src.dir.Ino, t.src.entry(), dst.dir.Ino, tmp)
 	if err == nil && t.src.isDir() {
@@ -209,7 +247,7 @@ func (t *transfer) copyAndPublish() error {
 func (t *transfer) checkAllCopied(dir fsapi.Ino) error {
 	return httpdoor.EachEntry(t.ctx, t.src.fs, cred, dir, func(e *fsapi.Dirent) error {
 		switch {
-		case httpdoor.ReservedForS3(e.Name) || vfs.IsUploadTemp(e.Name):
+		case !httpdoor.IsContent(e.Name), httpdoor.ReservedForS3(e.Name) && !t.copier.HasCopied(&e.Attr):
 		case !t.copier.HasCopied(&e.Attr):
 			return errChangedDuringMove(e.Name)
 		case e.Attr.Type == fsapi.TypeDirectory:
@@ -272,14 +310,32 @@ func (t *transfer) publish(dir fsapi.Ino, name, path string) error {
 func (t *transfer) finishMove() (bool, error) {
 	src := t.src
 	if src.fs != t.dst.fs || src.attr.Ino == t.dst.attr.Ino { // rename(2) between hard links of one file leaves both
-		r := &remover{q: t.request, copier: t.copier}
+		r := &remover{q: t.request}
+		if t.copier != nil {
+			r.moved = t.checkMoved
+		}
 		if !r.remove(src) {
 			return false, t.reportRemoval(src, r)
 		}
 		if err := src.fs.SyncDir(t.ctx, cred, src.dir.Ino); err != nil {
 			return false, err
 		}
+		t.unmark()
 	}
 	t.d.locks.release(t.ctx, src.key())
 	return true, nil
+}
+
+// checkMoved returns nil if the destination has the source's entry name, whose attributes are a. For a directory it
+// says nothing about the entries.
+func (t *transfer) checkMoved(name string, a *fsapi.Attr) error {
+	switch {
+	case t.stays[a.Ino] != nil:
+		return t.stays[a.Ino]
+	case t.merged[a.Ino], t.copier.HasCopied(a):
+		return nil
+	case httpdoor.ReservedForS3(name):
+		return refuse(http.StatusConflict, "%q holds S3 objects or uploads that WebDAV cannot move: move or delete them with an S3 client", name)
+	}
+	return errChangedDuringMove(name)
 }
