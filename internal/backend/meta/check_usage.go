@@ -1,6 +1,10 @@
 package meta
 
-import "github.com/strakefs/strake/internal/core/fsapi"
+import (
+	"math"
+
+	"github.com/strakefs/strake/internal/core/fsapi"
+)
 
 // checkUsage compares the usage counters of the volume and of each quota with the computed sums. It also reports
 // unreachable directories and leftover counters.
@@ -21,7 +25,7 @@ func (c *volumeCheck) checkUsage() error {
 	}
 	err = c.scanTable(tabQuota, inoKeyLen, func(k, _ []byte) error {
 		dir := keyIno(k)
-		sum, _, err := c.tx.acct.sumTree(dir)
+		sum, _, err := c.tx.acct.sumTree(dir, math.MaxInt)
 		if err != nil {
 			return c.reportCorrupt(err)
 		}

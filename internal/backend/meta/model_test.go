@@ -259,10 +259,6 @@ func (x *machine) rename() {
 		}
 		return tx.Rename(f, fn, i, t, tn, v, exchange, keep)
 	})
-	if err != nil && errors.Is(err, fsapi.CrossDevice) && from != to &&
-		(in.typ == fsapi.TypeDirectory || exchange && vn.typ == fsapi.TypeDirectory) && x.quotas() {
-		return
-	}
 	if !x.agree(err, 0) || exists && ino == victim {
 		return
 	}
@@ -284,16 +280,6 @@ func (x *machine) rename() {
 	}
 	td.names[tn] = ino
 	move(in, fd, td, to)
-}
-
-func (x *machine) quotas() bool {
-	n := uint64(0)
-	x.f.view(func(tx *Tx) error {
-		err := tx.readVolume()
-		n = tx.volume.quotaCount
-		return err
-	})
-	return n > 0
 }
 
 func file(_ fsapi.Ino, n *modelNode) bool { return n.typ == fsapi.TypeRegular }

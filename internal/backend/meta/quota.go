@@ -2,7 +2,7 @@ package meta
 
 import (
 	"context"
-	"slices"
+	"math"
 	"strconv"
 
 	"github.com/strakefs/strake/internal/backend/kv"
@@ -89,7 +89,7 @@ func (tx *Tx) SetQuota(dir *Inode, q Quota) error {
 
 // beginQuota initializes the subtree counters of a directory that had no quota.
 func (tx *Tx) beginQuota(dir *Inode) error {
-	sum, attrs, err := tx.acct.sumTree(dir.Ino)
+	sum, attrs, err := tx.acct.sumTree(dir.Ino, math.MaxInt)
 	if err != nil {
 		return err
 	}
@@ -179,8 +179,8 @@ func (s *Store) DropQuotas(ctx context.Context, vol fsapi.VolumeID) error {
 	return err
 }
 
-// quotaChain returns the quotas at and above a directory, innermost first. A directory cannot be renamed across a quota
-// boundary, so its chain changes only when a quota is set or removed, or when it is restored from the trash. These
+// quotaChain returns the quotas at and above a directory, innermost first. The chain changes only when a quota is set or
+// removed, or when a directory moves across a quota boundary or is restored from the trash. These
 // advance the volume record's epoch, under which chains are cached.
 func (tx *Tx) quotaChain(dir fsapi.Ino) ([]dirQuota, error) {
 	if err := tx.readVolume(); err != nil {
@@ -211,16 +211,6 @@ func (tx *Tx) quotaChain(dir fsapi.Ino) ([]dirQuota, error) {
 	}.resolve(tx, dir)
 }
 
-// crossesQuota reports whether two directories are under different quotas.
-func (tx *Tx) crossesQuota(from, to fsapi.Ino) (bool, error) {
-	a, err := tx.quotaChain(from)
-	if err != nil {
-		return false, err
-	}
-	b, err := tx.quotaChain(to)
-	return err == nil && !slices.Equal(a, b), err
-}
-
 // Usage returns the usage of the tree below dir, or of the whole volume for RootIno. It takes constant time for the
 // root and for a directory with a quota, and otherwise walks the subdirectories.
 func (tx *Tx) Usage(dir fsapi.Ino) (fsapi.Usage, error) {
@@ -234,7 +224,7 @@ func (tx *Tx) Usage(dir fsapi.Ino) (fsapi.Usage, error) {
 	if ok {
 		return tx.acct.treeUsage(dir)
 	}
-	u, attrs, err := tx.acct.sumTree(dir)
+	u, attrs, err := tx.acct.sumTree(dir, math.MaxInt)
 	u.Bytes += attrs
 	return u, err
 }

@@ -79,8 +79,16 @@ func TestQuotaOnExistingTreeAndItsBoundary(t *testing.T) {
 	if err := f.rename(fsapi.RootIno, "out", e, "out"); !errors.Is(err, fsapi.Quota) {
 		t.Errorf("moving a file in over the quota: %v", err)
 	}
-	if err := f.rename(d, "e", fsapi.RootIno, "e"); !errors.Is(err, fsapi.CrossDevice) {
-		t.Errorf("moving a directory out: %v", err)
+	if err := f.rename(d, "e", fsapi.RootIno, "e"); err != nil || f.usage(d) != (fsapi.Usage{}) {
+		t.Errorf("moving a directory out: %v, leaving %+v", err, f.usage(d))
+	}
+	f.setQuota(d, Quota{Bytes: 999})
+	if err := f.rename(fsapi.RootIno, "e", d, "e"); !errors.Is(err, fsapi.Quota) {
+		t.Errorf("moving a directory in over the quota: %v", err)
+	}
+	f.setQuota(d, Quota{Bytes: 1500, Inodes: 4})
+	if err := f.rename(fsapi.RootIno, "e", d, "e"); err != nil || f.usage(d) != (fsapi.Usage{Bytes: 1000, Inodes: 2}) {
+		t.Errorf("moving a directory in: %v, making %+v", err, f.usage(d))
 	}
 	if err := f.rename(e, "a", fsapi.RootIno, "a"); err != nil {
 		t.Errorf("moving a file out: %v", err)

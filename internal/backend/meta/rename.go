@@ -1,17 +1,13 @@
 package meta
 
-import (
-	"cmp"
-
-	"github.com/strakefs/strake/internal/core/fsapi"
-)
+import "github.com/strakefs/strake/internal/core/fsapi"
 
 // Rename moves in from from/fromName to to/toName; from and to may be the same. victim is the inode now at to/toName,
 // or nil. It is unlinked according to mode or, with exchange, moved to the old name. As in POSIX, nothing happens if
 // both names refer to the same inode.
 //
-// The caller must have checked types and cycles. Rename returns fsapi.CrossDevice if a directory would cross a quota
-// boundary, NotEmpty if it would replace a non-empty directory, or Quota.
+// The caller must have checked types and cycles. Rename returns fsapi.NotEmpty if it would replace a non-empty directory,
+// and the errors of moveBetweenQuotas.
 func (tx *Tx) Rename(from *Inode, fromName string, in *Inode, to *Inode, toName string, victim *Inode, exchange bool, mode UnlinkMode) error {
 	if from.Ino == to.Ino {
 		to = from
@@ -49,11 +45,11 @@ func (tx *Tx) Rename(from *Inode, fromName string, in *Inode, to *Inode, toName 
 		}
 		tx.emitChange(fsapi.ChangeRemove, victim, to.Ino, toName)
 	}
-	if err := tx.checkMoveQuota(from, in, to); err != nil {
+	if err := tx.moveBetweenQuotas(from, fromName, in, to); err != nil {
 		return err
 	}
 	if exchange {
-		if err := tx.checkMoveQuota(to, victim, from); err != nil {
+		if err := tx.moveBetweenQuotas(to, toName, victim, from); err != nil {
 			return err
 		}
 		if err := tx.moveName(to, toName, victim, from, fromName); err != nil {
@@ -111,34 +107,10 @@ func (tx *Tx) checkRename(from *Inode, fromName string, in, to *Inode, toName st
 	if grows && from != to && to.Nlink >= fsapi.MaxLinks {
 		return fsapi.Errorf(fsapi.TooManyLinks, "directory %d holds %d directories already", to.Ino, to.Nlink-2)
 	}
-	if err := cmp.Or(tx.checkQuotaBoundary(from, in, to), tx.checkMoveDepth(from, in, to)); err != nil || !exchange {
+	if err := tx.checkMoveDepth(from, in, to); err != nil || !exchange {
 		return err
 	}
-	return cmp.Or(tx.checkQuotaBoundary(to, victim, from), tx.checkMoveDepth(to, victim, from))
-}
-
-// checkQuotaBoundary returns fsapi.CrossDevice if a directory would cross a quota boundary, like XFS project quotas.
-// Its subtree would otherwise need a recount.
-func (tx *Tx) checkQuotaBoundary(from, in, to *Inode) error {
-	if in.Type != fsapi.TypeDirectory || from == to {
-		return nil
-	}
-	crosses, err := tx.crossesQuota(from.Ino, to.Ino)
-	if crosses {
-		err = fsapi.Errorf(fsapi.CrossDevice, "directory %d cannot move to another quota; copy it", in.Ino)
-	}
-	return err
-}
-
-// checkMoveQuota returns fsapi.Quota if a file does not fit in the quotas of its destination.
-func (tx *Tx) checkMoveQuota(from, in, to *Inode) error {
-	if from == to || in.Type == fsapi.TypeDirectory || in.Parent != from.Ino {
-		return nil
-	}
-	if crosses, err := tx.crossesQuota(from.Ino, to.Ino); !crosses {
-		return err
-	}
-	return tx.acct.checkEntryQuota(to.Ino, in)
+	return tx.checkMoveDepth(to, victim, from)
 }
 
 // moveName writes the new dentry and moves the indexes and usage. The caller removes the old dentry and stores both
@@ -158,6 +130,13 @@ func (tx *Tx) moveName(from *Inode, fromName string, in, to *Inode, toName strin
 	}
 	tx.touchCtime(in)
 	if in.Type == fsapi.TypeDirectory && from != to {
+		left, entered, err := tx.crossedQuotas(from.Ino, to.Ino)
+		if err != nil {
+			return err
+		}
+		if len(left)+len(entered) > 0 {
+			defer tx.invalidateInheritance() // once it has its new parent
+		}
 		tx.dropSubdir(from, in)
 		tx.putSubdir(to, in)
 		tx.inheritanceChanged()

@@ -174,13 +174,18 @@ func (a *accountant) usageCounter(dir fsapi.Ino, kind byte) (int64, error) {
 	return a.r.Counter(a.key)
 }
 
-// sumTree sums the counters of dir and all directories below it. It returns the charged attribute bytes separately.
-func (a *accountant) sumTree(dir fsapi.Ino) (sum fsapi.Usage, attrs int64, err error) {
+// sumTree sums the counters of dir and all directories below it. It returns the charged attribute bytes separately, and
+// fsapi.CrossDevice if there are more than maxDirs directories.
+func (a *accountant) sumTree(dir fsapi.Ino, maxDirs int) (sum fsapi.Usage, attrs int64, err error) {
 	volumeAttrs, err := a.ledgerValue(ledgerTreeAttrs, 0)
 	if err != nil {
 		return sum, 0, err
 	}
+	dirs := 0
 	err = walkDirs(a.r, a.vol, dir, func(d fsapi.Ino) error {
+		if dirs++; dirs > maxDirs {
+			return fsapi.Errorf(fsapi.CrossDevice, "at most %d directories move to another quota at once: move the folder in parts", maxDirs)
+		}
 		b, err := a.usageCounter(d, usageBytes)
 		if err != nil {
 			return err

@@ -69,7 +69,7 @@ func (m *mutation) prepareMove(from, n, to *node) {
 	a, w := &m.fs.admission, &m.fs.writeback
 	if n.isDir() {
 		m.exclusiveGate = true
-		if w.budget.Used() > 0 && a.space.isFull(m.ctx, a, to) {
+		if w.budget.Used() > 0 && (a.space.isFull(m.ctx, a, to) || entersQuota(m.ctx, a, from, to)) {
 			_ = w.flushVolume()
 		}
 		return
@@ -80,6 +80,13 @@ func (m *mutation) prepareMove(from, n, to *node) {
 	if n.hasUncommittedData() && a.space.isFull(m.ctx, a, to) {
 		_ = w.flushNode(n)
 	}
+}
+
+// entersQuota reports whether a directory may come under another byte quota, which must then see its buffered writes.
+func entersQuota(ctx context.Context, a *admission, from, to *node) bool {
+	before, errBefore := a.quotaOf(ctx, from)
+	after, errAfter := a.quotaOf(ctx, to)
+	return errBefore != nil || errAfter != nil || after.ino != fsapi.RootIno && after.ino != before.ino
 }
 
 // rename implements renameat2(2), with the checks in the order of Linux's vfs_rename.
