@@ -182,3 +182,25 @@ func TestUploadFromBeforeAQuotaMeetsItAtTheEnd(t *testing.T) {
 	must(t, r.local.SetQuota(t.Context(), fsapi.Root, r.ann, local.Quota{Bytes: 100_000}))
 	must(t, u.complete())
 }
+
+// The parts are stored in the directory with the quota, and move with it.
+func TestUploadSurvivesMoveOfQuota(t *testing.T) {
+	for _, to := range []string{"/box/renamed", "/outside"} {
+		r := newQuotaRig(t)
+		must(t, r.local.SetQuota(t.Context(), fsapi.Root, r.ann, local.Quota{Bytes: 1 << 30}))
+		_, err := r.local.Batch(t.Context(), fsapi.Root, []vfs.Op{{Kind: vfs.OpSetattr, Path: "/box", Set: vfs.SetAttr{Uid: aws.Uint32(7)}}})
+		must(t, err)
+		u := r.upload("ann/film", nil)
+		must(t, u.add(minPartBytes))
+		_, err = r.local.Batch(t.Context(), fsapi.Root, []vfs.Op{{Kind: vfs.OpRename, Path: "/box/ann", To: to}})
+		must(t, err)
+		must(t, u.add(10))
+		must(t, u.complete())
+		if got := len(r.get("ann/film")); got != minPartBytes+10 {
+			t.Errorf("after a move to %s the object has %d bytes", to, got)
+		}
+		if _, used, err := r.local.Quota(t.Context(), r.ann); err != nil || used != (fsapi.Usage{}) {
+			t.Errorf("%s still holds %+v, %v", to, used, err)
+		}
+	}
+}
