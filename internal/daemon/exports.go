@@ -29,8 +29,8 @@ func groupsOf(users *iam.Table) *export.Groups {
 	return &export.Groups{Own: users.GidsByUid(uint32(os.Geteuid())), Host: export.HostGroups, Clock: clock.Real}
 }
 
-// markExports marks the exported directories, so that they keep their options when renamed. It runs when the
-// settings change, and every minute for directories that are created later.
+// markExports marks the exported directories, so that they keep their options when renamed, and closes the
+// private folders in them. It runs when the settings change, and every minute for directories that are created later.
 func (s *server) markExports(ctx context.Context) error {
 	changed := make(chan struct{}, 1)
 	defer s.live.Follow(func(context.Context, *config.Config) error {
@@ -46,6 +46,9 @@ func (s *server) markExports(ctx context.Context) error {
 			return nil
 		case <-changed:
 		case <-time.After(time.Minute):
+		}
+		if err := s.store.Volumes.ProtectPrivateFolders(ctx, s.live.Now(), s.store.Users); err != nil && ctx.Err() == nil {
+			s.log.Warn("cannot close the private folders to the clients of an export; retrying", "err", err)
 		}
 		rules, _ := export.Check(exportsOf(s.live.Now())) // the doors report bad ones
 		if err := export.NewChecker(s.store.Volumes, nil).Mark(ctx, rules); err != nil && ctx.Err() == nil {

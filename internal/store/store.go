@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"os"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -192,6 +193,7 @@ func (n *Store) OpenMeta(ctx context.Context, mode datadir.Mode) (err error) {
 	}
 	n.Space = n.newSpace()
 	o := meta.Options{Clock: n.Clock, Uptime: host.Uptime, CheckDiskSpace: n.Space.MetaFull, DefaultVolume: n.Config.Volume.Name, Grace: n.Config.GC.Grace}
+	o.ServerUser = meta.Ownership{Uid: uint32(os.Geteuid()), Gid: uint32(os.Getegid())}
 	if n.Machine.Uptime != nil {
 		o.Uptime = n.Machine.Uptime
 	} else {

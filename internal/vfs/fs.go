@@ -153,6 +153,15 @@ type SetAttr struct {
 	Ctime *time.Time
 }
 
+// OwnedBy returns the change that gives c an inode which the server has created in its place. That is none for root,
+// whose files belong to the server's user anyway.
+func OwnedBy(c *fsapi.Cred) SetAttr {
+	if c.Uid == 0 && c.Gid == 0 {
+		return SetAttr{}
+	}
+	return SetAttr{Uid: &c.Uid, Gid: &c.Gid}
+}
+
 // NewNode describes an inode to create. Mode is as the process gave it; Umask is applied unless there is a default ACL.
 type NewNode struct {
 	Type   fsapi.FileType
@@ -162,6 +171,21 @@ type NewNode struct {
 	Target string // TypeSymlink
 	// Atime and Mtime, where set, are taken instead of now.
 	Atime, Mtime *time.Time
+}
+
+// Umasked, added to the mode of a NewNode or an Op, says that the client named no mode, and that the server has derived
+// this one from its umask. As in POSIX, a default ACL then applies instead. Earlier releases ignore it.
+const Umasked uint32 = 1 << 16
+
+// ModeUnderACL returns the mode from which a default ACL takes away.
+func (n *NewNode) ModeUnderACL() uint32 {
+	switch {
+	case n.Mode&Umasked == 0:
+		return n.Mode & fsapi.ModeMask
+	case n.Type == fsapi.TypeDirectory:
+		return 0o777
+	}
+	return 0o666
 }
 
 // OpenFlags is how to open a file.
@@ -326,7 +350,7 @@ type Op struct {
 	To      string
 	Target  string
 	Data    []byte // at most 1 MiB each, 8 MiB a batch
-	Mode    uint32 // OpMkdir, OpPut, OpMknod; 0: 0755, 0644 and 0644
+	Mode    uint32 // OpMkdir, OpPut, OpMknod; see NewMode
 	Type    fsapi.FileType
 	Rdev    uint32
 	Parents bool
@@ -349,13 +373,24 @@ type Op struct {
 // replaces, as when an upload is resumed. That one then does not go to the trash. Earlier releases ignore it.
 const RenameContinues = "continues"
 
-// ParentMode returns the mode of the directories that Parents creates: the permission bits of Set.Mode, or 0755 if
-// that is nil or the operation is OpSetattr.
+// NewMode returns the mode of the inode that the operation creates. Without a Mode, that is the one of umask 022.
+func (op *Op) NewMode() uint32 {
+	switch {
+	case op.Mode != 0:
+		return op.Mode
+	case op.Kind == OpMkdir:
+		return 0o755 | Umasked
+	}
+	return 0o644 | Umasked
+}
+
+// ParentMode returns the mode of the directories that Parents creates: the permission bits of Set.Mode, or those of umask
+// 022 if that is nil or the operation is OpSetattr.
 func (op *Op) ParentMode() uint32 {
 	if op.Kind == OpSetattr || op.Set.Mode == nil {
-		return 0o755
+		return 0o755 | Umasked
 	}
-	return *op.Set.Mode & 0o777
+	return *op.Set.Mode & (0o777 | Umasked)
 }
 
 // HardLink is one name of a file.

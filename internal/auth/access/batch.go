@@ -239,11 +239,17 @@ func (d *decision) makeBucket(c *fsapi.Cred, name string, n *vfs.NewNode) (fsapi
 	c = d.cred(c)
 	server := asServer(c)
 	server.Unprivileged = false
-	mode := n.Mode & fsapi.ModeMask &^ (n.Umask & 0o777)
+	mkdir, set := vfs.Op{Kind: vfs.OpMkdir, Path: name}, vfs.OwnedBy(c)
+	set.Atime, set.Mtime = n.Atime, n.Mtime
+	if mode := n.Mode &^ (n.Umask & 0o777); n.ModeUnderACL() == 0o777 {
+		mkdir.Mode = mode | vfs.Umasked
+	} else {
+		set.Mode = new(mode & fsapi.ModeMask)
+	}
 	attrs, err := d.v.fs.Batch(d.ctx, server, []vfs.Op{
-		{Kind: vfs.OpMkdir, Path: name},
+		mkdir,
 		{Kind: vfs.OpXattr, Path: name, To: BucketXattr, Data: record},
-		{Kind: vfs.OpSetattr, Path: name, Set: vfs.SetAttr{Uid: &c.Uid, Gid: &c.Gid, Mode: &mode, Atime: n.Atime, Mtime: n.Mtime}},
+		{Kind: vfs.OpSetattr, Path: name, Set: set},
 	})
 	if err != nil {
 		return fsapi.Attr{}, err

@@ -60,6 +60,9 @@ func (d *decision) allowSetattr(path string, t fsapi.FileType, s *vfs.SetAttr) e
 
 // Setattr implements vfs.FS.
 func (v *View) Setattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.SetAttr) (fsapi.Attr, error) {
+	if v.lacksModes() { // Samba repeats its mode after it has created a file
+		s.Mode = nil
+	}
 	d, path, t, err := v.beginInode(ctx, ino)
 	if err == nil {
 		err = d.allowSetattr(path, t, &s)

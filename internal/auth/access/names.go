@@ -130,6 +130,7 @@ func (v *View) beginName(ctx context.Context, dir fsapi.Ino, name string) (d dec
 
 // Mknod implements vfs.FS.
 func (v *View) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode) (fsapi.Attr, error) {
+	n = v.withServerMode(n)
 	d, path, err := v.beginName(ctx, dir, name)
 	if err == nil {
 		err = d.allowCreate(path, n.Type, n.Mode)
@@ -150,6 +151,7 @@ func (v *View) Mknod(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 
 // Create implements vfs.FS. Without the right to read, the file is opened for writing only.
 func (v *View) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, n vfs.NewNode, flags vfs.OpenFlags) (fsapi.Attr, vfs.File, error) {
+	n = v.withServerMode(n)
 	d, path, err := v.beginName(ctx, dir, name)
 	if err == nil {
 		err = d.allowCreate(path, fsapi.TypeRegular, n.Mode)

@@ -16,10 +16,26 @@ const defaultUmask = 0o022
 func WithUmask(umask uint32) Option { return func(c *Checker) { c.umask = umask } }
 
 // FileMode returns the mode of a new file for which the client specifies none.
-func (c *Checker) FileMode() uint32 { return 0o666 &^ c.umask }
+func (c *Checker) FileMode() uint32 { return 0o666&^c.umask | vfs.Umasked }
 
 // DirMode returns the mode of a new directory for which the client specifies none.
-func (c *Checker) DirMode() uint32 { return 0o777 &^ c.umask }
+func (c *Checker) DirMode() uint32 { return 0o777&^c.umask | vfs.Umasked }
+
+// lacksModes reports whether the principal's mount serves Samba. SMB clients name no modes: Samba makes them up, from masks
+// that know neither the server's umask nor a default ACL.
+func (v *View) lacksModes() bool { return v.who.PreviousVersions }
+
+// withServerMode returns n with the mode of a client that specifies none, if the principal lacks modes.
+func (v *View) withServerMode(n vfs.NewNode) vfs.NewNode {
+	switch {
+	case !v.lacksModes():
+	case n.Type == fsapi.TypeDirectory:
+		n.Mode, n.Umask = v.checker.DirMode(), 0
+	default:
+		n.Mode, n.Umask = v.checker.FileMode(), 0
+	}
+	return n
+}
 
 // withUmask wraps fs so that its batches default to FileMode and DirMode.
 func (c *Checker) withUmask(fs vfs.FS) vfs.FS {

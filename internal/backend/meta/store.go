@@ -19,6 +19,7 @@ import (
 type Store struct {
 	engine   kv.Engine
 	clock    clock.Clock
+	user     Ownership    // Options.ServerUser
 	txs      *sync.Pool   // of *Tx; shared with the results of Pin
 	lastTime atomic.Int64 // latest result of now, in Unix nanoseconds
 
@@ -82,7 +83,7 @@ func Open(ctx context.Context, e kv.Engine, o Options) (*Store, error) {
 
 func newStore(e kv.Engine, o Options) *Store {
 	o.Clock = cmp.Or(o.Clock, clock.Real)
-	s := &Store{inodes: new(inodeCache), engine: e, clock: o.Clock, checkDiskSpace: o.CheckDiskSpace, grace: o.Grace, defaultVolume: o.DefaultVolume, drives: driveGuard{o.DriveLeaving}, volumes: map[fsapi.VolumeID]*volumeState{}}
+	s := &Store{inodes: new(inodeCache), engine: e, clock: o.Clock, user: o.ServerUser, checkDiskSpace: o.CheckDiskSpace, grace: o.Grace, defaultVolume: o.DefaultVolume, drives: driveGuard{o.DriveLeaving}, volumes: map[fsapi.VolumeID]*volumeState{}}
 	s.reads = newReadCache(cmp.Or(o.ReadCacheBytes, DefaultReadCacheBytes))
 	if !o.MinTime.IsZero() {
 		s.lastTime.Store(o.MinTime.UnixNano())
@@ -253,3 +254,9 @@ func (s *Store) now() time.Time {
 		}
 	}
 }
+
+// Ownership is the owner and group of an inode.
+type Ownership struct{ Uid, Gid uint32 }
+
+// ServerUser returns Options.ServerUser.
+func (s *Store) ServerUser() Ownership { return s.user }

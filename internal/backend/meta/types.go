@@ -145,6 +145,8 @@ type Options struct {
 	// DefaultVolume names the volume whose top-level directories cannot take the names of other
 	// volumes. Empty: none.
 	DefaultVolume string
+	// ServerUser is the user who runs the server, and owns the files of callers without a uid of their own.
+	ServerUser Ownership
 	// ReadCacheBytes bounds the bytes that are kept for ListDir and CachedXattr. 0: DefaultReadCacheBytes.
 	ReadCacheBytes int
 	// Grace is how long the copies that a change of policy drops are kept: see Grace. 0: not at all.

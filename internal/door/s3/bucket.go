@@ -310,7 +310,7 @@ func (q *request) createBucket() error {
 	path := "/" + q.bucketName
 	attrs, err := fs.Batch(q.ctx, q.serverCred, []vfs.Op{
 		{Kind: vfs.OpMkdir, Path: path, Mode: q.opts.Access.DirMode(), IfAbsent: true},
-		{Kind: vfs.OpSetattr, Path: path, Set: vfs.SetAttr{Uid: &q.cred.Uid, Gid: &q.cred.Gid}},
+		{Kind: vfs.OpSetattr, Path: path, Set: vfs.OwnedBy(q.cred)},
 		{Kind: vfs.OpXattr, Path: path, To: vfs.BucketXattr, Data: text},
 	})
 	if errors.Is(err, fsapi.Precondition) {

@@ -30,7 +30,7 @@ func createBucketVolume(q *request, s bucketSettings) (made bool, err error) {
 	}
 	s.OwnVolume = true
 	made, err = q.opts.BucketVolumes.Create(q.ctx, q.bucketName, func(fs vfs.FS) error {
-		return setBucketRoot(q, fs, &s, q.cred, q.opts.Access.DirMode())
+		return setBucketRoot(q, fs, &s, vfs.OwnedBy(q.cred), q.opts.Access.DirMode()&fsapi.ModeMask)
 	})
 	if !made {
 		return false, err
@@ -46,13 +46,13 @@ func createBucketVolume(q *request, s bucketSettings) (made bool, err error) {
 }
 
 // setBucketRoot gives the root of a bucket's volume its settings, owner and mode, durably.
-func setBucketRoot(q *request, fs vfs.FS, s *bucketSettings, owner *fsapi.Cred, mode uint32) error {
+func setBucketRoot(q *request, fs vfs.FS, s *bucketSettings, owner vfs.SetAttr, mode uint32) error {
 	ctx := context.WithoutCancel(q.ctx)
 	text, err := json.Marshal(s)
 	if err != nil {
 		return fsapi.Wrap(fsapi.Other, err, "encode the settings of a bucket")
 	}
-	if _, err := fs.Setattr(ctx, q.serverCred, fsapi.RootIno, vfs.SetAttr{Uid: &owner.Uid, Gid: &owner.Gid, Mode: &mode}); err != nil {
+	if _, err := fs.Setattr(ctx, q.serverCred, fsapi.RootIno, vfs.SetAttr{Uid: owner.Uid, Gid: owner.Gid, Mode: &mode}); err != nil {
 		return err
 	}
 	if err := fs.Setxattr(ctx, q.serverCred, fsapi.RootIno, vfs.BucketXattr, text, 0); err != nil {
@@ -96,7 +96,7 @@ func deleteBucketVolume(q *request) error {
 	if err := b.fs.Removexattr(q.ctx, q.serverCred, fsapi.RootIno, access.PolicyXattr); err != nil && !errors.Is(err, fsapi.NoAttr) {
 		return err
 	}
-	if err := setBucketRoot(q, b.fs, &bucketSettings{Versioning: b.settings.Versioning}, fsapi.Root, 0o700); err != nil {
+	if err := setBucketRoot(q, b.fs, &bucketSettings{Versioning: b.settings.Versioning}, vfs.SetAttr{Uid: &fsapi.Root.Uid, Gid: &fsapi.Root.Gid}, 0o700); err != nil {
 		return err
 	}
 	q.bucketEvents.publish(bucketRemoved, &bucket{name: b.name, authorizer: &access.Bucket{Name: b.name}})

@@ -275,7 +275,7 @@ func (h *peopleAdmin) makeFolder(ctx context.Context, sh *locatedShare) error {
 	}
 	view, err := h.access.Open(rest.PrincipalOf(ctx), sh.Volume)
 	if err == nil {
-		_, err = view.Batch(ctx, volumes.Admin, []vfs.Op{{Kind: vfs.OpMkdir, Path: sh.path(), Mode: 0o755}})
+		_, err = view.Batch(ctx, volumes.Admin, []vfs.Op{{Kind: vfs.OpMkdir, Path: sh.path(), Mode: 0o755 | vfs.Umasked}})
 	}
 	return fsapi.InField("path", err)
 }

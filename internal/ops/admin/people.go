@@ -201,7 +201,7 @@ func (h *peopleAdmin) createOwner(ctx context.Context, name string, req *api.Per
 	if err := retireLeftovers(ctx, h.users, h.access, name); err != nil {
 		return err
 	}
-	u := iam.User{Name: name} // uid 0 leaves access to the policies; files that an administrator uploads belong to root
+	u := iam.User{Name: name} // uid 0 leaves access to the policies
 	if req.Admin {
 		u.Policies = []string{iam.Administrator}
 	}

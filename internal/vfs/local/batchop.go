@@ -1,7 +1,6 @@
 package local
 
 import (
-	"cmp"
 	"slices"
 	"strconv"
 	"strings"
@@ -46,14 +45,14 @@ func (x *txOp) applyPathOp(put *putData) (*meta.Inode, error) {
 		if op.Parents && in != nil && in.Type == fsapi.TypeDirectory {
 			return in, nil
 		}
-		return x.create(dir, name, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: cmp.Or(op.Mode, 0o755)}, 0)
+		return x.create(dir, name, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: op.NewMode()}, 0)
 	case vfs.OpSymlink:
 		return x.create(dir, name, vfs.NewNode{Type: fsapi.TypeSymlink, Target: op.Target}, 0)
 	case vfs.OpMknod:
 		if op.Type == fsapi.TypeRegular || op.Type == fsapi.TypeDirectory || op.Type == fsapi.TypeSymlink {
 			return nil, fsapi.Errorf(fsapi.Invalid, "%s: mknod makes devices, FIFOs and sockets only", op.Path)
 		}
-		return x.create(dir, name, vfs.NewNode{Type: op.Type, Mode: cmp.Or(op.Mode, 0o644), Rdev: op.Rdev}, 0)
+		return x.create(dir, name, vfs.NewNode{Type: op.Type, Mode: op.NewMode(), Rdev: op.Rdev}, 0)
 	case vfs.OpPut:
 		return x.put(dir, name, in, put)
 	}
@@ -113,7 +112,7 @@ func (x *txOp) put(dir *meta.Inode, name string, in *meta.Inode, put *putData) (
 	switch {
 	case err != nil:
 	case in == nil:
-		in, err = x.create(dir, name, vfs.NewNode{Type: fsapi.TypeRegular, Mode: cmp.Or(x.op.Mode, 0o644)}, x.newIno)
+		in, err = x.create(dir, name, vfs.NewNode{Type: fsapi.TypeRegular, Mode: x.op.NewMode()}, x.newIno)
 	case in.Type == fsapi.TypeDirectory:
 		err = fsapi.Errorf(fsapi.IsDir, "%s is a directory", x.op.Path)
 	case in.Type == fsapi.TypeSymlink:

@@ -205,7 +205,7 @@ func (x *txOp) create(dir *meta.Inode, name string, nn vfs.NewNode, ino fsapi.In
 		}
 		inherited = acls.def
 	}
-	spec, acl, def := newInode(x.c, dir.Attr, &nn, inherited)
+	spec, acl, def := newInode(x.c, x.m.fs.ownerFor(x.c), dir.Attr, &nn, inherited)
 	if spec.Ino = ino; overDeleted {
 		in, err = x.versions.takeOverName(dir, name, nn.Type, func() (*meta.Inode, error) { return x.createInode(dir, name, spec) })
 	} else {
@@ -255,22 +255,33 @@ func (x *txOp) notifyCreate(dir *meta.Inode, name string, in *meta.Inode) {
 
 func errExist(name string) error { return fsapi.Errorf(fsapi.Exist, "%q already exists", name) }
 
+// ownerFor returns the owner of what c creates. People, tokens and the server itself act as uid 0 only so that modes do not
+// bind them. Their files go to the user who runs the server, who could not change them in a mount otherwise. The
+// superuser of a mount is a real one, and keeps its files.
+func (fs *FS) ownerFor(c *fsapi.Cred) meta.Ownership {
+	if c.Uid != 0 || c.Door.Role == fsapi.RoleMount && c.Account == 0 {
+		return meta.Ownership{Uid: c.Uid, Gid: c.Gid}
+	}
+	server := fs.o.Meta.ServerUser()
+	return meta.Ownership{Uid: server.Uid, Gid: cmp.Or(c.Gid, server.Gid)}
+}
+
 // newInode returns the inode to create, with what it inherits from its directory: the group and setgid bit (Linux's
 // inode_init_owner and, before the umask, mode_strip_sgid), and the default ACL in place of the umask (posix_acl_create).
-func newInode(c *fsapi.Cred, da fsapi.Attr, nn *vfs.NewNode, parentDef vfs.ACL) (spec meta.NewInode, acl, def vfs.ACL) {
+func newInode(c *fsapi.Cred, owner meta.Ownership, da fsapi.Attr, nn *vfs.NewNode, parentDef vfs.ACL) (spec meta.NewInode, acl, def vfs.ACL) {
 	mode := nn.Mode & fsapi.ModeMask
 	switch {
 	case nn.Type == fsapi.TypeSymlink:
 		mode, parentDef = 0o777, nil
 	case parentDef != nil:
-		acl, mode = parentDef.Inherit(mode)
+		acl, mode = parentDef.Inherit(nn.ModeUnderACL())
 	default:
 		mode &^= nn.Umask & 0o777
 	}
 	if nn.Type == fsapi.TypeDirectory {
 		def = parentDef
 	}
-	spec = meta.NewInode{Type: nn.Type, Mode: mode, Uid: c.Uid, Gid: c.Gid, Target: nn.Target, Atime: nn.Atime, Mtime: nn.Mtime}
+	spec = meta.NewInode{Type: nn.Type, Mode: mode, Uid: owner.Uid, Gid: owner.Gid, Target: nn.Target, Atime: nn.Atime, Mtime: nn.Mtime}
 	if nn.Type == fsapi.TypeCharDev || nn.Type == fsapi.TypeBlockDev {
 		spec.Rdev = nn.Rdev
 	}

@@ -16,7 +16,8 @@ func (fs *FS) AddLostFile(ctx context.Context, f meta.LostFile) error {
 		return fs.errClosed()
 	}
 	fill := func(tx *meta.Tx, in *meta.Inode) error { return tx.FillLostFile(in, f) }
-	return fs.createLost(ctx, []string{meta.LostAndFoundName}, f.Name, meta.NewInode{Type: fsapi.TypeRegular, Mode: 0o600}, fill)
+	owner := fs.o.Meta.ServerUser()
+	return fs.createLost(ctx, []string{meta.LostAndFoundName}, f.Name, meta.NewInode{Type: fsapi.TypeRegular, Mode: 0o600, Uid: owner.Uid, Gid: owner.Gid}, fill)
 }
 
 // createLost creates a file, and the directories above it that are missing, and calls fill in the same transaction.
@@ -48,7 +49,8 @@ func (x *txOp) ensureLostDir(parent *meta.Inode, name string) (*meta.Inode, erro
 	if err != nil || dir != nil {
 		return dir, err
 	}
-	if dir, err = x.createInode(parent, name, meta.NewInode{Type: fsapi.TypeDirectory, Mode: 0o700}); err != nil {
+	owner := x.m.fs.o.Meta.ServerUser()
+	if dir, err = x.createInode(parent, name, meta.NewInode{Type: fsapi.TypeDirectory, Mode: 0o700, Uid: owner.Uid, Gid: owner.Gid}); err != nil {
 		return nil, err
 	}
 	x.notifyCreate(parent, name, dir)

@@ -173,26 +173,20 @@ func (f *FS) createIn(c *fsapi.Cred, d *node, name string, w vfs.NewNode) (*node
 
 // applyCreate executes OpMkdir, OpPut, OpSymlink or OpMknod. n is the inode that has the name now, or nil.
 func (f *FS) applyCreate(c *fsapi.Cred, d *node, name string, n *node, op vfs.Op) (*node, error) {
-	mode := func(d uint32) uint32 {
-		if op.Mode != 0 {
-			return op.Mode
-		}
-		return d
-	}
 	switch {
 	case op.Kind == vfs.OpMkdir && op.Parents && n != nil && n.attr.Type == fsapi.TypeDirectory:
 		return n, nil
 	case op.Kind == vfs.OpMkdir:
-		return f.createIn(c, d, name, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: mode(0o755)})
+		return f.createIn(c, d, name, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: op.NewMode()})
 	case op.Kind == vfs.OpMknod && (op.Type == fsapi.TypeRegular || op.Type == fsapi.TypeDirectory || op.Type == fsapi.TypeSymlink || op.Type == 0):
 		return nil, fsapi.Errorf(fsapi.Invalid, "%s: mknod of type %v", op.Path, op.Type)
 	case op.Kind == vfs.OpMknod:
-		return f.createIn(c, d, name, vfs.NewNode{Type: op.Type, Mode: mode(0o644), Rdev: op.Rdev})
+		return f.createIn(c, d, name, vfs.NewNode{Type: op.Type, Mode: op.NewMode(), Rdev: op.Rdev})
 	case op.Kind == vfs.OpSymlink:
 		return f.createIn(c, d, name, vfs.NewNode{Type: fsapi.TypeSymlink, Target: op.Target})
 	}
 	if n == nil {
-		made, err := f.createIn(c, d, name, vfs.NewNode{Type: fsapi.TypeRegular, Mode: mode(0o644)})
+		made, err := f.createIn(c, d, name, vfs.NewNode{Type: fsapi.TypeRegular, Mode: op.NewMode()})
 		if err != nil {
 			return nil, err
 		}

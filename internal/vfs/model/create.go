@@ -69,7 +69,7 @@ func (f *FS) createNode(c *fsapi.Cred, d *node, name string, w vfs.NewNode) (*no
 	case fsapi.TypeCharDev, fsapi.TypeBlockDev:
 		n.attr.Rdev = w.Rdev
 	}
-	f.inheritMode(n, d, w.Umask)
+	f.inheritMode(n, d, w)
 	d.addEntry(name, n)
 	f.markModified(d)
 	f.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: n.attr.Ino, Dir: d.attr.Ino, Name: name, Type: w.Type, Door: c.Door.Name})
@@ -91,13 +91,13 @@ func inheritSetgid(c *fsapi.Cred, t fsapi.FileType, mode, gid uint32) uint32 {
 }
 
 // inheritMode applies the default ACL of d, or else the umask.
-func (f *FS) inheritMode(n, d *node, umask uint32) {
+func (f *FS) inheritMode(n, d *node, w vfs.NewNode) {
 	switch {
 	case n.attr.Type == fsapi.TypeSymlink:
 	case d.defaultACL == nil:
-		n.attr.Mode &^= umask & 0o777
+		n.attr.Mode &^= w.Umask & 0o777
 	default:
-		n.accessACL, n.attr.Mode = d.defaultACL.inherit(n.attr.Mode)
+		n.accessACL, n.attr.Mode = d.defaultACL.inherit(n.attr.Mode | w.ModeUnderACL()&0o777)
 		if n.attr.Type == fsapi.TypeDirectory {
 			n.defaultACL = append(acl(nil), d.defaultACL...)
 		}

@@ -167,6 +167,10 @@ func aclDefault(e *env) {
 	e.equal("mode of a symlink", e.attr(l).Mode, uint32(0o777))
 	a, _ := e.create(fsapi.Root, sub.Ino, "g", vfs.NewNode{Mode: 0o666, Umask: 0o077}, rw)
 	e.equal("mode by Create", a.Mode, uint32(0o660))
+	a, _ = e.create(fsapi.Root, sub.Ino, "h", vfs.NewNode{Mode: 0o600 | vfs.Umasked}, rw)
+	e.equal("mode from the server's umask", a.Mode, uint32(0o660))
+	a, _ = e.create(fsapi.Root, root, "h", vfs.NewNode{Mode: 0o600 | vfs.Umasked}, rw)
+	e.equal("mode from the server's umask, without an ACL", a.Mode, uint32(0o600))
 }
 
 func aclDefaultMode(e *env) {
