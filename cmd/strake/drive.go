@@ -18,6 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/inert"
 	"github.com/strakefs/strake/internal/core/problem"
@@ -68,7 +69,7 @@ func (c *driveAddCmd) Run(g *globals) error {
 		return err
 	}
 	d, err := client.Invoke(g.ctx, g.client(), apiv1.AddDrive, api.DriveAdd{
-		Name: c.Name, Path: path, Keys: keys, Tier: c.Tier, Domain: c.Domain, ReserveBytes: int64(c.Reserve), TakeOver: c.TakeOver,
+		Name: c.Name, Path: config.NewDriveAt(os.Getenv, path), Keys: keys, Tier: c.Tier, Domain: c.Domain, ReserveBytes: int64(c.Reserve), TakeOver: c.TakeOver,
 		DriveLimits: api.DriveLimits{
 			Quota: int64(c.Quota), Rate: int64(c.Rate), RateSchedule: c.RateSchedule, Calls: c.Calls,
 			Deadline: c.Deadline, Spindown: c.Spindown, Cache: int64(c.Cache),

@@ -3,12 +3,14 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"os"
 	"strings"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/config"
 )
 
 type driveReplaceCmd struct {
@@ -33,7 +35,7 @@ func (c *driveReplaceCmd) Run(g *globals) error {
 		return err
 	}
 	r, err := postConfirmed(g, c.yesFlag, apiv1.ReplaceDrive, api.DriveReplace{
-		Name: c.Name, Path: path, DriveSettings: c.request(), Keys: keys, SameDisk: c.SameDisk, TakeOver: c.TakeOver,
+		Name: c.Name, Path: config.NewDriveAt(os.Getenv, path), DriveSettings: c.request(), Keys: keys, SameDisk: c.SameDisk, TakeOver: c.TakeOver,
 	})
 	if err != nil {
 		return err

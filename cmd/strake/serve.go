@@ -12,6 +12,7 @@ import (
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/memory"
 )
 
@@ -35,7 +36,14 @@ func (f configFlags) load(g *globals) (config.Config, error) {
 
 // loadToServe is load for a server, whose files are its own.
 func (f configFlags) loadToServe(g *globals) (config.Config, error) {
-	cfg, err := config.Load(f.Config, os.Getenv)
+	var kind, url string
+	switch {
+	case f.TiKV != "":
+		kind, url = "tikv", f.TiKV
+	case f.Bucket != "":
+		kind, url = "bucket", f.Bucket
+	}
+	cfg, err := config.LoadWithEngine(f.Config, os.Getenv, kind, url)
 	if err != nil {
 		return cfg, err
 	}
@@ -43,12 +51,6 @@ func (f configFlags) loadToServe(g *globals) (config.Config, error) {
 	cfg.FitMachine(memory.ReadMachine())
 	if cfg.Data.Dir == "" || g.Data != defaultData() {
 		cfg.Data.Dir = g.Data
-	}
-	if f.Bucket != "" {
-		cfg.Engine.Kind, cfg.Engine.URL = "bucket", f.Bucket
-	}
-	if f.TiKV != "" {
-		cfg.Engine.Kind, cfg.Engine.URL = "tikv", f.TiKV
 	}
 	cfg.Engine.Lease = cfg.Engine.Lease || f.Lease
 	if f.PasswordFile != "" {
@@ -60,6 +62,10 @@ func (f configFlags) loadToServe(g *globals) (config.Config, error) {
 	if err := cfg.RecallEngine(); err != nil {
 		return cfg, err
 	}
+	if cfg.RecallEndpoint(os.Getenv) {
+		printWarning("AWS_ENDPOINT is ignored, because " + cfg.Data.Dir + " was first used without it. " +
+			"If the bucket is there, add ?endpoint=URL to its address")
+	}
 	if err := cfg.Validate(); err != nil {
 		return cfg, err
 	}
@@ -70,6 +76,7 @@ func (f configFlags) loadToServe(g *globals) (config.Config, error) {
 }
 
 type serveCmd struct {
+	URL string `arg:"" optional:"" name:"url" help:"Bucket to keep everything in, as with --bucket."`
 	configFlags
 	Mount         string        `help:"Directory to mount the default volume at." type:"path" placeholder:"DIR"`
 	Volume        string        `help:"Volume to mount (default: the default one)."`
@@ -80,6 +87,21 @@ type serveCmd struct {
 	WriterTimeout time.Duration `help:"With --wait-for-writer: how long a server may be silent before the next one takes over. Give all the same value." default:"1m" env:"STRAKE_WRITER_TIMEOUT"`
 	AllowOther    *bool         `help:"Let other users access the mount (default: yes, if the system allows it)." negatable:""`
 	Options       string        `help:"Mount options, as for mount(8): ro, suid, dev, noexec, noatime." short:"o" placeholder:"LIST"`
+}
+
+// bucketArgument takes the argument as the value of --bucket.
+func (c *serveCmd) bucketArgument() error {
+	switch {
+	case c.URL == "":
+		return nil
+	case !strings.Contains(c.URL, "://"):
+		return fsapi.Errorf(fsapi.Invalid, "%q is not the URL of a bucket, such as s3://BUCKET/PREFIX. "+
+			"Give a data directory with --data, a mount point with --mount, and a configuration file with --config", c.URL)
+	case c.TiKV != "" || c.Bucket != "" && c.Bucket != c.URL:
+		return fsapi.Errorf(fsapi.Invalid, "the store is named twice: give the URL, --bucket or --tikv")
+	}
+	c.Bucket = c.URL
+	return nil
 }
 
 // drives appends the drives of --drive to the configuration.

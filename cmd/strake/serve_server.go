@@ -23,6 +23,9 @@ const hasServer = true
 
 func (c *serveCmd) Run(g *globals) error {
 	keeper.Revive()
+	if err := c.bucketArgument(); err != nil {
+		return err
+	}
 	cfg, err := c.loadToServe(g)
 	if err != nil {
 		return err

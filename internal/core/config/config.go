@@ -26,6 +26,8 @@ type Config struct {
 	File  string   // the file that was read, or ""
 	Typed []string // paths of the Drives that were given by flags
 	Group uint32   // the metadata group that this Config is for
+	// Endpoint is the endpoint that RecallEndpoint has put into Engine.URL, or "".
+	Endpoint string `json:"-"`
 	// Origins records which keys were set by the file, a flag or the shared settings. Copies of a Config share
 	// the map, so it is replaced and never modified.
 	Origins map[string]Origin

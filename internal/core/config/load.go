@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"maps"
 	"math"
-	"os"
 	"os/user"
 	"reflect"
 	"slices"
@@ -26,14 +25,26 @@ import (
 // Load reads a file over the defaults and validates the result. An empty path yields the defaults. getenv is
 // usually os.Getenv.
 func Load(path string, getenv func(string) string) (Config, error) {
+	return LoadWithEngine(path, getenv, "", "")
+}
+
+// LoadWithEngine is Load for a command whose flags give engine.kind and engine.url; an empty kind leaves both to the
+// file. The file's other keys of [engine] are checked against that kind.
+func LoadWithEngine(path string, getenv func(string) string, kind, url string) (Config, error) {
+	setEngine := func(c *Config) *Config {
+		if kind != "" {
+			c.Engine.Kind, c.Engine.URL = kind, url
+		}
+		return c
+	}
 	if path == "" {
-		return Default(), nil
+		return *setEngine(new(Default())), nil
 	}
 	text, err := readFile(path)
 	if err != nil {
 		return Default(), err
 	}
-	c, err := Parse(text, getenv)
+	c, err := parse(text, getenv, func(c *Config) []error { return setEngine(c).problems() })
 	c.File = path
 	for i := range c.Warnings {
 		c.Warnings[i].File = path
@@ -42,7 +53,7 @@ func Load(path string, getenv func(string) string) (Config, error) {
 }
 
 func readFile(path string) ([]byte, error) {
-	text, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	kind := fsapi.IO
 	if errors.Is(err, fs.ErrNotExist) {
 		kind = fsapi.NotExist

@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"os"
 	"path"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/object/provider"
 	objecturl "github.com/strakefs/strake/internal/backend/object/url"
 	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/store/billing"
@@ -66,6 +68,9 @@ func (n *Node) OpenSharedDir(ctx context.Context, mode Mode) error {
 		return err
 	}
 	n.OnClose(lock.Close)
+	if err := n.keepEndpoint(); err != nil {
+		return err
+	}
 	store, err := n.SharedPart(ctx, BucketKeys)
 	if err != nil {
 		return err
@@ -105,6 +110,19 @@ func (n *Node) OpenSharedDir(ctx context.Context, mode Mode) error {
 		return err
 	}
 	return n.cacheKeyring(data)
+}
+
+// keepEndpoint records Config.Endpoint for the next start. It removes what a failed first start has recorded.
+func (n *Node) keepEndpoint() (err error) {
+	file := filepath.Join(n.Dir.Path, config.EndpointFile)
+	kept, _ := osfs.ReadFile(n.FS, file) // one that cannot be read is written again
+	switch at := n.Config.Endpoint; {
+	case at != "" && string(kept) != at+"\n":
+		err = osfs.ReplaceFile(n.FS, file, []byte(at+"\n"), 0o600)
+	case at == "" && kept != nil && !osfs.Exists(n.FS, n.Dir.Keyring()):
+		err = n.FS.Remove(file)
+	}
+	return fsapi.Wrap(fsapi.IO, err, "record the bucket's endpoint")
 }
 
 // refuseDamagedBucket keeps a bucket that has lost its keyring, or all of its metadata, from being taken for a new one (D27).

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -182,6 +183,9 @@ func (c *configReconciler) applyOne(ctx context.Context, d config.Drive, known m
 
 // add adds a new [[drive]], unless it is recorded under another name.
 func (c *configReconciler) add(ctx context.Context, d config.Drive, known map[string]ConfigRecord) (fsapi.DriveID, error) {
+	if !slices.ContainsFunc(c.m.Table.records(), func(r meta.DriveRecord) bool { return r.Where == d.Path }) {
+		d.Path = config.NewDriveAt(os.Getenv, d.Path)
+	}
 	rec, err := c.m.plan(ctx, driveOf(d))
 	if !errors.Is(err, fsapi.Exist) || !c.m.Table.Recorded(rec.ID) {
 		if err != nil {
@@ -210,6 +214,9 @@ func (c *configReconciler) merge(ctx context.Context, id fsapi.DriveID, d config
 	rec, _ := c.m.Table.Record(id)
 	file, recorded := configuredEntry(d), recordedEntry(&rec)
 	next := file
+	if recorded.Path == config.NewDriveAt(os.Getenv, file.Path) { // add has completed the URL
+		recorded.Path = file.Path
+	}
 	req, differ := diffEntries(file, previous, recorded, seen)
 	if req != (api.DriveSet{}) {
 		if req.Domain != nil && *req.Domain == "" {

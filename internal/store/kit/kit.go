@@ -5,13 +5,13 @@
 package kit
 
 import (
-	"cmp"
 	"net/url"
 	"strings"
 
 	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/config"
 )
 
 // Kit is what the code of a recovery kit holds.
@@ -59,18 +59,7 @@ func KeysIn(getenv func(string) string, where string) api.BucketKeys {
 // WithEndpoint returns the URL of a bucket with the endpoint and region that an environment gives it. Without
 // them, a machine that has only the kit would look for the bucket at Amazon.
 func WithEndpoint(getenv func(string) string, where string) string {
-	u, err := url.Parse(where)
-	endpoint := cmp.Or(getenv("AWS_ENDPOINT_URL_S3"), getenv("AWS_ENDPOINT_URL"))
-	if err != nil || u.Scheme != "s3" || endpoint == "" || u.Query().Has("endpoint") || getenv("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS") == "true" {
-		return where
-	}
-	q := u.Query()
-	q.Set("endpoint", endpoint)
-	if region := cmp.Or(q.Get("region"), getenv("AWS_REGION"), getenv("AWS_DEFAULT_REGION")); region != "" {
-		q.Set("region", region)
-	}
-	u.RawQuery = strings.NewReplacer("%3A", ":", "%2F", "/").Replace(q.Encode()) // people read this URL
-	return u.String()
+	return config.WithEndpoint(getenv, where, config.SDKEndpoint(getenv))
 }
 
 // Env returns the environment in which KeysIn finds the keys of a place.
