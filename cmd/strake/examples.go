@@ -14,7 +14,7 @@ var examples = map[string][]string{
 	"init": {"", "--config /etc/strake.toml"},
 	"serve": {
 		"--mount ~/strake", "--config /etc/strake.toml", "--data /srv/strake --listen 0.0.0.0:7420",
-		"--drive /mnt/disk1 --drive /mnt/disk2",
+		"--drive /mnt/disk1 --drive /mnt/disk2", "s3://BUCKET/PREFIX --mount ~/strake",
 	},
 	"mount": {
 		"/mnt/strake", "/mnt/photos --volume photos", "/mnt/nas --server nas.example.org --token-file ~/.strake-token",
@@ -131,7 +131,7 @@ var examples = map[string][]string{
 	"evict":                    {"/archive"},
 	"lock list":                {"", "--volume vms"},
 	"lock release":             {"192.168.1.20", "laptop.lan"},
-	"nbd create":               {"disk 100GiB --exclusive", "--volume vms web 20GiB --exclusive"},
+	"nbd create":               {"disk 100GiB --exclusive", "--volume vms web 20GiB --exclusive", "disk 100GiB --exclusive --listen 127.0.0.1:10809"},
 	"nbd set":                  {"disk --exclusive"},
 	"nbd release":              {"disk"},
 	"nbd list":                 {""},

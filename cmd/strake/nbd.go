@@ -4,11 +4,14 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"net"
+	"strconv"
 	"strings"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/apiv1"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/shell"
 )
 
@@ -31,6 +34,8 @@ type nbdCreateCmd struct {
 	deviceArgs
 	Size      sizeFlag `arg:"" help:"Its size, such as 10GiB."`
 	Exclusive bool     `help:"Admit one client at a time, as a file system such as ext4 needs."`
+	Listen    string   `help:"Also serve all disks over TCP at this address, such as 0.0.0.0:10809. This sets nbd.listen. Without nbd.client_ca, anyone who reaches it can change every disk." placeholder:"HOST:PORT"`
+	yesFlag
 }
 
 func (c *nbdCreateCmd) Run(g *globals) error {
@@ -42,7 +47,28 @@ func (c *nbdCreateCmd) Run(g *globals) error {
 		printWarning("two machines can attach this disk at once, which corrupts a file system such as ext4: " +
 			shell.Inline("strake nbd set %s --exclusive --volume %s", d.Name, d.Volume) + " prevents that")
 	}
-	return g.out.done(d, "made disk %s of %s", d.Export, size(d.Size))
+	if c.Listen == "" {
+		return g.out.done(d, "made disk %s of %s", d.Export, size(d.Size))
+	}
+	changed, err := postConfirmed(g, c.yesFlag, apiv1.SetConfig, api.SettingsChange{Set: config.Shared{"nbd.listen": c.Listen}})
+	if err != nil {
+		return fmt.Errorf("made disk %s, but it is not served over TCP: %w. To try again, run 'strake config set nbd.listen=HOST:PORT'", d.Export, err)
+	}
+	g.noteAll(changed.Notes)
+	host, port, _ := net.SplitHostPort(c.Listen) // Validate has checked it
+	if ip := net.ParseIP(host); host == "" || ip.IsUnspecified() {
+		host = "SERVER"
+	}
+	return g.out.done(d, "made disk %s of %s\nattach it with: nbd-client %s %s -N %s /dev/nbd0", d.Export, size(d.Size), host, port, shell.Quote(d.Export))
+}
+
+// Validate refuses a malformed address before the disk is made.
+func (c *nbdCreateCmd) Validate() error {
+	_, port, _ := net.SplitHostPort(c.Listen) // an error leaves no port
+	if n, err := strconv.ParseUint(port, 10, 16); c.Listen != "" && (err != nil || n == 0) {
+		return fmt.Errorf("--listen %q: want HOST:PORT, such as 127.0.0.1:10809, or 0.0.0.0:10809 for other machines", c.Listen)
+	}
+	return nil
 }
 
 type nbdSetCmd struct {

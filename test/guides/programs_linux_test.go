@@ -77,6 +77,8 @@ func TestNFSAndNBD(t *testing.T) {
 	p.skip("Mount by 9P", why)
 	nas.run(p.sh("Block devices by NBD"))
 	p.skip("Block devices by NBD", why)
+	nas.run(p.sh("Attach from other machines"), "attach it with: nbd-client SERVER 10809 -N vm")
+	laptop.run("nbdinfo --size nbd://nas:10809/vm", "107374182400")
 	p.skip("Attach from other machines", why)
 	nas.run(p.sh("Snapshot, clone and resize a disk"))
 	nas.run("strake nbd list", "200.0 GiB")
