@@ -109,6 +109,7 @@ func TestStatusAndSettings(t *testing.T) {
 	m.run("systemctl start strake")
 	m.run(p.sh("Check the status"), "The server has started")
 	p.skip("Get alerts", "it needs ntfy and a mail server; TestSetUp sends an alert to a webhook")
+	p.skip("Get an alarm if the server dies", "it needs such a service; test/monitoring has one")
 	m.run(p.sh("Change the configuration"), "notify.after = 5m  # shared")
 	m.run("if strake config set memory.limit=256MiB; then false; fi", "restart")
 	m.write("/etc/strake/strake.toml", p.next("Memory", "toml"))

@@ -12,10 +12,14 @@ import (
 
 // Notify is [notify].
 type Notify struct {
-	Level    string          `toml:"level" doc:"Lowest level that is sent: info, warning or critical."`
-	After    time.Duration   `toml:"after" doc:"How long a problem must last before it is sent. Short interruptions are not sent."`
-	Repeat   time.Duration   `toml:"repeat" doc:"Interval of reminders while a problem lasts. 0: no reminders."`
-	Name     string          `toml:"name" doc:"Name of this server in messages. Empty: the machine's name."`
+	Level  string        `toml:"level" doc:"Lowest level that is sent: info, warning or critical."`
+	After  time.Duration `toml:"after" doc:"How long a problem must last before it is sent. Short interruptions are not sent."`
+	Repeat time.Duration `toml:"repeat" doc:"Interval of reminders while a problem lasts. 0: no reminders."`
+	Name   string        `toml:"name" doc:"Name of this server in messages. Empty: the machine's name."`
+
+	Heartbeat         string        `toml:"heartbeat" secret:"true" doc:"URL that the server requests by GET while it works, for a service that raises an alarm when the requests stop, such as Healthchecks or Uptime Kuma. Empty: none."`
+	HeartbeatInterval time.Duration `toml:"heartbeat_interval" doc:"Interval of those requests."`
+
 	Email    NotifyEmail     `toml:"email" doc:"Notifications by e-mail. They are on when 'to' is set."`
 	Webhooks []NotifyWebhook `toml:"webhook" doc:"Notifications through an HTTP service, such as ntfy, Gotify or Slack."`
 }
@@ -43,7 +47,7 @@ type NotifyWebhook struct {
 }
 
 func defaultNotify() Notify {
-	return Notify{Level: "warning", After: time.Minute, Repeat: 24 * time.Hour}
+	return Notify{Level: "warning", After: time.Minute, Repeat: 24 * time.Hour, HeartbeatInterval: time.Minute}
 }
 
 func (n *Notify) validate() error {
@@ -58,6 +62,12 @@ func (n *Notify) validate() error {
 	}
 	if strings.ContainsAny(n.Name, "\r\n\x00") || len(n.Name) > 255 {
 		return refuse("notify.name", "is %q: want one line of at most 255 bytes", n.Name)
+	}
+	if u, err := url.Parse(n.Heartbeat); n.Heartbeat != "" && (err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https") {
+		return refuse("notify.heartbeat", "is not a URL that begins with https:// or http://")
+	}
+	if n.HeartbeatInterval < 5*time.Second || n.HeartbeatInterval > 24*time.Hour {
+		return refuse("notify.heartbeat_interval", "is %v: want 5s to a day", n.HeartbeatInterval)
 	}
 	if err := n.Email.validate(); err != nil {
 		return err

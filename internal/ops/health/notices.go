@@ -142,12 +142,22 @@ func (l *noticeLog) currentNotifier() (*notice.Notifier, error) {
 	}
 	notifier := notice.NewNotifier(notice.NotifierOptions{
 		Notices: l.entries, Receivers: receivers, Server: serverName(c), After: c.After, Repeat: c.Repeat, Clock: node.Clock, Log: node.Log,
+		Heartbeat: notice.Heartbeat{URL: c.Heartbeat, Interval: c.HeartbeatInterval},
 	})
 	ctx, cancel := context.WithCancel(l.ctx)
 	ended := make(chan struct{})
 	l.notifier, l.settings, l.stop = notifier, *c, func() { cancel(); <-ended }
 	l.o.Run(ctx, "notice delivery", func(ctx context.Context) error { defer close(ended); return notifier.Run(ctx) })
 	return notifier, nil
+}
+
+// alive lets the heartbeat go on.
+func (l *noticeLog) alive() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.notifier != nil {
+		l.notifier.Alive()
+	}
 }
 
 // serverName returns the name of this server in alerts.
@@ -359,6 +369,7 @@ func (w *watcher) poll(ctx context.Context) {
 	w.entries.SetActive(facts, unknown...)
 	w.jobs.poll(ctx, w)
 	w.renewed()
+	w.log.alive()
 }
 
 // renewed announces the certificates that were replaced since the last poll.

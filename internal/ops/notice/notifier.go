@@ -63,6 +63,7 @@ type Receiver struct {
 type NotifierOptions struct {
 	Notices   *Log
 	Receivers []Receiver
+	Heartbeat Heartbeat
 	Server    string        // the server's name in messages
 	After     time.Duration // how long a problem must last before it is sent
 	Repeat    time.Duration // interval of reminders; 0: none
@@ -86,7 +87,8 @@ var retryPolicy = backoff.Policy{Base: 30 * time.Second, Max: 30 * time.Minute, 
 // Notifier sends the notices of a Log to receivers. Each receiver has its own goroutine, so that a hanging one
 // does not delay the others. It is safe for concurrent use.
 type Notifier struct {
-	o NotifierOptions
+	o     NotifierOptions
+	alive chan struct{} // see Alive
 
 	mu      sync.Mutex
 	failing map[string]error // why the last message did not arrive, by receiver; guarded by mu
@@ -99,7 +101,7 @@ func NewNotifier(o NotifierOptions) *Notifier {
 		names = append(names, r.Name)
 	}
 	o.Notices.setReceivers(names)
-	return &Notifier{o: o, failing: map[string]error{}}
+	return &Notifier{o: o, alive: make(chan struct{}, 1), failing: map[string]error{}}
 }
 
 // Run delivers alerts until ctx ends.
@@ -108,6 +110,9 @@ func (n *Notifier) Run(ctx context.Context) error {
 	for i := range n.o.Receivers {
 		d := &deliverer{n: n, r: &n.o.Receivers[i]}
 		all.Go(func() { d.run(ctx) })
+	}
+	if n.o.Heartbeat.URL != "" {
+		all.Go(func() { n.runHeartbeat(ctx) })
 	}
 	all.Wait()
 	return nil
@@ -146,10 +151,10 @@ type Outcome struct {
 	Err      error // nil: the message was accepted
 }
 
-// Test sends a test message to every receiver, regardless of its level. It fails with fsapi.NotExist if there
-// are no receivers.
+// Test sends a test message to every receiver, regardless of its level, and requests the heartbeat's URL. It
+// fails with fsapi.NotExist if there is neither.
 func (n *Notifier) Test(ctx context.Context) ([]Outcome, error) {
-	if len(n.o.Receivers) == 0 {
+	if len(n.o.Receivers) == 0 && n.o.Heartbeat.URL == "" {
 		return nil, fsapi.Errorf(fsapi.NotExist, "no recipients are configured: "+
 			"add one with 'strake setup --alert-url URL' or 'strake setup --alert-email ADDRESS --smtp-server HOST'")
 	}
@@ -160,6 +165,9 @@ func (n *Notifier) Test(ctx context.Context) ([]Outcome, error) {
 		all.Go(func() { out[i] = Outcome{r.Name, SendTest(ctx, r, n.o.Server, n.o.Clock.Now())} })
 	}
 	all.Wait()
+	if n.o.Heartbeat.URL != "" {
+		out = append(out, Outcome{heartbeatName, n.o.Heartbeat.request(ctx)})
+	}
 	return out, nil
 }
 
