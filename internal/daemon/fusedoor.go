@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"path/filepath"
+	"slices"
 	"sync"
 
 	"github.com/strakefs/strake/internal/client"
@@ -21,6 +22,7 @@ import (
 	"github.com/strakefs/strake/internal/door/fuse/mounts"
 	"github.com/strakefs/strake/internal/door/fuse/mounttab"
 	"github.com/strakefs/strake/internal/door/localmount"
+	"github.com/strakefs/strake/internal/ops/health"
 	"github.com/strakefs/strake/internal/store"
 )
 
@@ -92,11 +94,14 @@ func (s *server) handOverMounts(ctx context.Context) []string {
 	return s.processMounts.TakeOver(ctx, s.mounts)
 }
 
-func (s *server) mountProblems() []problem.Problem {
-	if s.processMounts == nil {
-		return nil
+func (s *server) mountProblems() (out []problem.Problem) {
+	if srv := s.store.Sessions.Load(); srv != nil {
+		out = health.OutdatedClients(srv.Mounts())
 	}
-	return append(s.mounts.Problems(), s.processMounts.Problems()...)
+	if s.processMounts == nil {
+		return out
+	}
+	return slices.Concat(out, s.mounts.Problems(), s.processMounts.Problems())
 }
 
 func openMounts(ctx context.Context, s *server, _ *config.Config) (door, error) {

@@ -156,7 +156,7 @@ func (s *server) listClients(ctx context.Context, _ api.Empty) (api.Clients, err
 			since := c.Since
 			out.Clients = append(out.Clients, api.Client{
 				Door: "remote", Host: c.Host, Address: c.Address, Volume: c.Volume, Dir: c.Dir, ID: c.ID.String(), Device: c.AccessKeyID, Since: &since,
-				ReadOnly: c.ReadOnly, OpenHandles: c.Files, SilentSeconds: int64((c.SilentFor + time.Second - 1) / time.Second),
+				Version: c.Release, ReadOnly: c.ReadOnly, OpenHandles: c.Files, SilentSeconds: int64((c.SilentFor + time.Second - 1) / time.Second),
 			})
 		}
 	}

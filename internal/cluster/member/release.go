@@ -50,6 +50,12 @@ func CheckRelease(node, release string) error {
 	return fsapi.Errorf(fsapi.NoDevice, "%w", &TooOldError{Node: node, Release: release})
 }
 
+// IsBefore reports whether release, in the format of api.Version, is well-formed and older than other.
+func IsBefore(release, other string) bool {
+	r := parseRelease(release)
+	return r != nil && slices.Compare(r, parseRelease(other)) < 0
+}
+
 // parseRelease returns the three numbers of a release, or nil.
 func parseRelease(text string) []int {
 	n := make([]int, 3)

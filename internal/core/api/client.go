@@ -15,7 +15,8 @@ type Client struct {
 	Dir     string `json:"dir,omitempty"`  // its mount point, if known
 	// The remaining fields are set only for the remote door.
 	ID            string     `json:"id,omitempty"`
-	Device        string     `json:"device,omitempty"` // the id of its access key: PairedDevice.ID, if it is paired
+	Device        string     `json:"device,omitempty"`  // the id of its access key: PairedDevice.ID, if it is paired
+	Version       string     `json:"version,omitempty"` // of its program
 	Since         *time.Time `json:"since,omitempty"`
 	ReadOnly      bool       `json:"read_only,omitempty"`
 	OpenHandles   int        `json:"open,omitempty"`           // files and directories

@@ -44,6 +44,7 @@ func (srv *Server) Serve(conn net.Conn, client Client) error {
 		welcome := s.buildWelcome(&hello)
 		welcome.Succeeds = s.isSucceeding()
 		h.s, h.conn, h.bulk = s, c, hello.Bulk
+		s.release.Store(&hello.Version)
 		s.canResend.Store(hello.CanResend)
 		s.writeBacks.supported.Store(hello.CanWriteBack)
 		s.canFollowMove.Store(hello.CanFollowMove)

@@ -303,6 +303,7 @@ type Info struct {
 	Dir           string // where it has the volume mounted
 	Address       string // empty: on this machine
 	AccessKeyID   string // id of the access key that it has shown; empty: none
+	Release       string // of its program, as it says; empty until it has connected to this server
 	Volume        string
 	ReadOnly      bool
 	Since         time.Time

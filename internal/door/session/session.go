@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -40,10 +41,11 @@ type session struct {
 	began      time.Time // on this server
 	restored   bool      // from an earlier server's record
 
-	canResend     atomic.Bool // the client resends staged writes on request
-	canFollowMove atomic.Bool // message.Hello.CanFollowMove
-	superseded    atomic.Bool // see supersedeLocked
-	established   atomic.Bool // the client has named the session, or its predecessor, in a Hello
+	canResend     atomic.Bool            // the client resends staged writes on request
+	canFollowMove atomic.Bool            // message.Hello.CanFollowMove
+	release       atomic.Pointer[string] // message.Hello.Version
+	superseded    atomic.Bool            // see supersedeLocked
+	established   atomic.Bool            // the client has named the session, or its predecessor, in a Hello
 
 	succession    atomic.Pointer[succession]  // nil unless the session reclaims the state of a predecessor
 	relayed       atomic.Pointer[[]fsapi.Ino] // record.Relayed; replaced under relaying
@@ -297,6 +299,7 @@ func (s *session) info() Info {
 		ID: s.id, Host: s.rec.Host, Dir: s.rec.Dir, Address: s.address(), Volume: s.vol.Name, ReadOnly: s.rec.ReadOnly,
 		Since: s.rec.Since, SilentFor: silent, Files: len(s.files) + len(s.dirs), CanFollowMove: s.canFollowMove.Load(),
 		superseded: s.superseded.Load() && silent > 0, IsNode: s.rec.nodeName() != "", AccessKeyID: s.rights.Load().accessKeyID(),
+		Release: *cmp.Or(s.release.Load(), new("")),
 	}
 }
 
