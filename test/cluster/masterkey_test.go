@@ -56,11 +56,15 @@ func TestOneMasterKey(t *testing.T) {
 	leader.run("key", "passwd", "--new-file", password)
 	opens(old, false)
 	opens(saved.Key.KEK(), true)
+	for _, inForce := range [][]string{{"passwd", "--old-file", password, "--new-file", password}, {"wrap", "password", "--new-file", password}, {"protect", "--off"}} {
+		leader.in(1).run(append([]string{"key"}, inForce...)...)
+	}
 	if out := leader.run("kit", "list"); strings.Contains(out, "does not open") {
 		t.Error(out)
 	}
 	leader.run("kit", "remove", saved.Key.ID())
 	opens(saved.Key.KEK(), false)
+	leader.in(1).run("key", "unwrap", "file") // it is not there
 	leader.in(1).refused("without --group", "key", "unwrap", "password")
 
 	for _, m := range append(first, others...) {

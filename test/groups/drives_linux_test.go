@@ -20,7 +20,9 @@ func TestDrivesExistOnce(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, harness.NewNetns(t), "", "full", "full", "full")
 	n := c.nodes[0]
-	c.run(n, "cluster", "group", "create")
+	if out := c.run(n, "cluster", "group", "create"); !strings.Contains(out, "s3.new_buckets=directories") {
+		t.Errorf("there is no warning about new buckets: %s", out)
+	}
 	c.awaitGroup("is ready", func(g api.ClusterGroup) bool { return g.Note == "" })
 	await := func(name, flags, what string, wanted func(api.Drive) bool) (d api.Drive) {
 		t.Helper()
@@ -48,11 +50,37 @@ func TestDrivesExistOnce(t *testing.T) {
 		refused("without --group", strings.Fields(command+" --group 1")...)
 	}
 
-	t.Log("group 1 uses the quota and the rate of a bucket")
+	t.Log("a script that repeats each change for group 1 succeeds")
 	bucket := func(name string) string {
 		c.ok(os.Mkdir(filepath.Join(c.dir, name), 0o700))
 		return "file://" + filepath.Join(c.dir, name)
 	}
+	again := func(args ...string) {
+		t.Helper()
+		c.run(n, args...)
+		c.run(n, append(args, "--group", "1")...)
+	}
+	again("job", "rate", "900MiB")
+	again("drive", "set", "main", "--calls", "48")
+	again("drive", "add", "spare", bucket("spare"), "--tier", "warm", "--no-mirror")
+	refused("another place or other settings", "drive", "add", "spare", bucket("other"), "--group", "1")
+	again("drive", "evacuate", "spare")
+	c.run(n, "drive", "add", "own", bucket("own"), "--tier", "warm", "--no-mirror", "--group", "1")
+	if out := c.run(n, "drive", "list"); !strings.Contains(out, "only group 1 has it") {
+		t.Errorf("the drive of group 1 is not marked:\n%s", out)
+	}
+	c.run(n, "drive", "remove", "own", "--wait", "--group", "1")
+	part := *n
+	part.data = filepath.Join(n.data, "groups", "1")
+	if out, err := c.try(&part, "cluster", "cordon", "n3"); err == nil || !strings.Contains(out, "all groups share the nodes") {
+		t.Errorf("group 1 cordons a node: %s", out)
+	}
+	for _, change := range []string{"cordon n3", "uncordon n3", "one-copy refuse", "learners --none"} {
+		c.run(n, strings.Fields("cluster "+change)...)
+		c.run(&part, strings.Fields("cluster "+change)...)
+	}
+
+	t.Log("group 1 uses the quota and the rate of a bucket")
 	c.run(n, "drive", "add", "cloud", bucket("old"), "--tier", "cold", "--no-mirror", "--quota", "256MiB", "--rate", "2MiB")
 	await("cloud", "--group 1", "is added", func(d api.Drive) bool { return d.Quota == 256<<20 })
 	c.run(n, "volume", "create", "far", "--group", "1", "--policy", "copies=cold:1")
@@ -73,7 +101,7 @@ func TestDrivesExistOnce(t *testing.T) {
 
 	t.Log("it follows a replacement and a removal")
 	c.run(n, "drive", "set", "cloud", "--rate", "0")
-	c.run(n, "drive", "replace", "cloud", bucket("new"), "--wait")
+	again("drive", "replace", "cloud", bucket("new"), "--wait")
 	await("cloud", "--group 1", "has the data", func(d api.Drive) bool { return strings.Contains(d.Location, "/new/") && d.Segments > 0 })
 	c.run(n, "drive", "remove", "n3/main", "--wait")
 	if out := c.run(n, "drive", "list", "--group", "1"); strings.Contains(out, "n3/main") || strings.Contains(out, "cloud-old") {

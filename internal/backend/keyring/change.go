@@ -136,6 +136,20 @@ func (k *Keyring) ChangePassword(old, password []byte, p Params) error {
 	})
 }
 
+// HasPassword reports whether password opens the password wrapping. It costs one key derivation.
+func (k *Keyring) HasPassword(password []byte) bool {
+	k.change.Lock()
+	defer k.change.Unlock()
+	wraps := k.envelope.wraps
+	i := find(wraps, KindPassword.String())
+	if i < 0 {
+		return false
+	}
+	master, err := wraps[i].open(context.Background(), Password(password, Params{})) // a password needs no I/O
+	clear(master)
+	return err == nil
+}
+
 // Wrap adds a wrapping for kek, replacing any of the same name. It verifies that kek opens the wrapping before
 // it changes the file. The KEKs of the other wrappings are not needed.
 func (k *Keyring) Wrap(ctx context.Context, kek KEK) error {

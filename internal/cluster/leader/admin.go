@@ -100,7 +100,7 @@ func NewAdmin(ns *Nodes, o AdminOptions) *Admin {
 
 // Endpoints returns the REST routes of the configuration, and those below /v1/cluster except for groups.
 func (a *Admin) Endpoints() []rest.Endpoint {
-	return refuseInGroup(a.ns, []rest.Endpoint{
+	return []rest.Endpoint{
 		rest.JSON(apiv1.ShowConfig, rest.RoleAdmin, a.ns.settings.node.Show),
 		rest.JSON(apiv1.SetConfig, rest.RoleAdmin, a.ns.settings.change),
 		rest.JSON(apiv1.ShowCluster, rest.RoleRead, a.show).ChecksOwnVolumes().AllowConfined(),
@@ -108,20 +108,20 @@ func (a *Admin) Endpoints() []rest.Endpoint {
 		rest.JSON(apiv1.LeaderStatus, rest.RoleRead, a.o.Status),
 		rest.JSON(apiv1.CheckCluster, rest.RoleRead, a.check),
 		rest.JSON(apiv1.InitCluster, rest.RoleAdmin, a.create),
-		rest.JSON(apiv1.InviteNode, rest.RoleAdmin, a.invite),
+		mapChange(a.ns, apiv1.InviteNode, a.invite, nil),
 		rest.JSON(apiv1.AutomateCluster, rest.RoleAdmin, a.automate),
-		rest.JSON(apiv1.SetOneCopy, rest.RoleAdmin, a.setOneCopy),
-		rest.JSON(apiv1.SetVoters, rest.RoleAdmin, a.setVoters),
-		rest.JSON(apiv1.SetLearners, rest.RoleAdmin, a.setLearners),
+		mapChange(a.ns, apiv1.SetOneCopy, a.setOneCopy, hasOneCopy),
+		mapChange(a.ns, apiv1.SetVoters, a.setVoters, hasVoters(a.n.Config.Group)),
+		mapChange(a.ns, apiv1.SetLearners, a.setLearners, hasLearners),
 		rest.JSON(apiv1.MoveLeader, rest.RoleAdmin, a.transferLeadership),
 		rest.JSON(apiv1.FindNodes, rest.RoleAdmin, a.find),
 		rest.JSON(apiv1.AdoptHistory, rest.RoleAdmin, a.adoptHistory),
-		rest.JSON(apiv1.CordonNode, rest.RoleAdmin, a.adminStateCommand(member.Cordoned)),
-		rest.JSON(apiv1.DrainNode, rest.RoleAdmin, a.adminStateCommand(member.Draining)),
-		rest.JSON(apiv1.UncordonNode, rest.RoleAdmin, a.adminStateCommand(member.InService)),
+		mapChange(a.ns, apiv1.CordonNode, a.adminStateCommand(member.Cordoned), hasAdminState(member.Cordoned)),
+		mapChange(a.ns, apiv1.DrainNode, a.adminStateCommand(member.Draining), hasAdminState(member.Draining)),
+		mapChange(a.ns, apiv1.UncordonNode, a.adminStateCommand(member.InService), hasAdminState(member.InService)),
 		rest.JSON(apiv1.RemoveNode, rest.RoleAdmin, a.remove),
 		rest.JSON(apiv1.LeaveCluster, rest.RoleAdmin, a.leave),
-	})
+	}
 }
 
 func (a *Admin) show(ctx context.Context, _ api.Empty) (api.Cluster, error) {

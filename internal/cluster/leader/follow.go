@@ -26,19 +26,44 @@ const followRetry = 500 * time.Millisecond
 // converted.
 func FollowsMap(ns *Nodes) bool { return ns.o.Member != nil }
 
-// refuseInGroup refuses the commands that change the cluster map, in a group that follows it.
-func refuseInGroup(ns *Nodes, list []rest.Endpoint) []rest.Endpoint {
-	for i, e := range list {
-		switch e.Path {
-		case apiv1.InviteNode.Path, apiv1.SetOneCopy.Path, apiv1.SetVoters.Path, apiv1.SetLearners.Path,
-			apiv1.CordonNode.Path, apiv1.DrainNode.Path, apiv1.UncordonNode.Path:
-			command := path.Base(e.Path)
-			if ns.o.Member != nil {
-				list[i] = e.Refused(fsapi.Errorf(fsapi.Invalid, "all groups share the nodes: run 'strake cluster %s' without --group", command))
-			}
-		}
+// mapChange returns the endpoint of a command that changes the cluster map. A group that follows the map refuses it,
+// unless inForce finds the change in the map: scripts for releases before 0.23.0 repeat it in each group.
+func mapChange[Req, Resp any](ns *Nodes, route apiv1.JSON[Req, Resp], change func(context.Context, Req) (Resp, error),
+	inForce func(*peer.Map, Req) bool,
+) rest.Endpoint {
+	if !FollowsMap(ns) {
+		return rest.JSON(route, rest.RoleAdmin, change)
 	}
-	return list
+	return rest.JSON(route, rest.RoleAdmin, func(_ context.Context, req Req) (out Resp, err error) {
+		if m, _ := ns.o.Map(); m == nil || inForce == nil || !inForce(m, req) {
+			err = fsapi.Errorf(fsapi.Invalid, "all groups share the nodes: run 'strake cluster %s' without --group", path.Base(route.Path))
+		}
+		return out, err
+	})
+}
+
+func hasOneCopy(m *peer.Map, req api.ClusterOneCopy) bool {
+	choice, err := member.ParseOneCopy(req.Choice)
+	return err == nil && m.OneCopy == choice
+}
+
+func hasAdminState(state member.AdminState) func(*peer.Map, api.Named) bool {
+	return func(m *peer.Map, req api.Named) bool {
+		return slices.ContainsFunc(m.Members, func(n member.Member) bool { return n.Name == req.Name && n.AdminState == state })
+	}
+}
+
+func hasVoters(group uint32) func(*peer.Map, api.ClusterVoters) bool {
+	return func(m *peer.Map, req api.ClusterVoters) bool {
+		g, names := m.Group(group), slices.Sorted(slices.Values(req.Names))
+		return len(names) > 0 && slices.Equal(g.Want, names) || len(g.Want) == 0 && slices.Equal(slices.Sorted(slices.Values(g.Voters)), names)
+	}
+}
+
+func hasLearners(m *peer.Map, req api.ClusterVoters) bool {
+	have := member.Names(slices.DeleteFunc(slices.Clone(m.Members), func(n member.Member) bool { return !n.Learner }))
+	slices.Sort(have)
+	return slices.Equal(have, slices.Sorted(slices.Values(req.Names)))
 }
 
 // Pending says why a further group does not match the cluster map yet; "" if it does.

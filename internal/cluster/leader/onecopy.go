@@ -31,7 +31,7 @@ func (a *Admin) setOneCopy(ctx context.Context, req api.ClusterOneCopy) (out api
 	if err := chooseOneCopy(ctx, a.ns, req.Choice); err != nil {
 		return out, err
 	}
-	a.o.Groups.Wake()
+	_ = a.o.Groups.Publish(ctx) // a node that has missed it gets it later
 	out.Note = "while only one node with drives is reachable, " + oneCopyEffect(a.ns.Table.Rules())
 	return out, nil
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/apiv1"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/problem"
@@ -37,14 +39,38 @@ func (h *AllGroups) publish(ctx context.Context) bool {
 	return h.drives.drives.Sharing.Active()
 }
 
-// refusePart returns drives.ErrShared in a further group, unless only that group has the drive.
-func (h *AllGroups) refusePart(ctx context.Context, command, name string) error {
+// sharedPart returns the drive of group 0 that this further group's drive is a part of. It returns false in group 0,
+// and for a drive that only this group has.
+//
+// Only group 0 changes a shared drive. But scripts for releases before 0.23.0 repeat each change in every group, so a
+// change that is in force already succeeds.
+func (h *AllGroups) sharedPart(ctx context.Context, name string) (parent drives.Spec, ok bool) {
 	if t := h.drives.drives; t.Sharing.Follows(ctx) {
-		if d := t.Sharing.Parent(t.ByName(name)); d.ID != 0 && !d.Removed {
-			return drives.ErrShared(command)
-		}
+		parent = t.Sharing.Parent(t.ByName(name))
 	}
-	return nil
+	return parent, parent.ID != 0 && !parent.Removed
+}
+
+// partHas reports whether a part has some settings and keys already, and is at path or in its directory below path.
+func (h *AllGroups) partHas(parent drives.Spec, path string, settings api.DriveSettings, keys *api.BucketKeys) bool {
+	t := h.drives.drives
+	id := t.ByName(parent.Name)
+	rec, _ := t.Record(id)
+	return (samePlace(path, parent.Where) || samePlace(path, rec.Where)) && t.InForce(id, api.DriveSet{DriveSettings: settings, Keys: keys})
+}
+
+// samePlace reports whether path, as typed on a node, names the recorded location where.
+func samePlace(path, where string) bool {
+	_, onNode, ok := drives.SplitNodePath(where)
+	return path == where || ok && path == onNode
+}
+
+// nonZero returns nil for the zero value, which in a request stands for a setting that was not given.
+func nonZero[T comparable](v T) *T {
+	if v == *new(T) {
+		return nil
+	}
+	return &v
 }
 
 // listTimeout is how long a listing waits for a further group.
@@ -217,15 +243,36 @@ func (h *AllGroups) showDrive(ctx context.Context, req api.Named) (api.Drive, er
 	return h.withParts(ctx, d), nil
 }
 
+// newDriveAt gives a new bucket the endpoint of the server's environment, if it takes its keys from there too. A
+// further group is told its locations in full.
+func (h *AllGroups) newDriveAt(where string, keys *api.BucketKeys) string {
+	if keys != nil || h.keys.node.Config.Group != 0 {
+		return where
+	}
+	return config.NewDriveAt(os.Getenv, where)
+}
+
 func (h *AllGroups) addDrive(ctx context.Context, req api.DriveAdd) (api.Drive, error) {
 	sharing := h.drives.drives.Sharing
-	if sharing.Follows(ctx) && !req.TakeOver {
-		return api.Drive{}, drives.ErrShared("drive add")
+	if parent, shared := h.sharedPart(ctx, req.Name); shared && !req.TakeOver {
+		if !h.partHas(parent, req.Path, api.DriveSettings{
+			Tier: nonZero(req.Tier), Domain: nonZero(req.Domain), ReserveBytes: nonZero(req.ReserveBytes), Quota: nonZero(req.Quota),
+			Rate: nonZero(req.Rate), Calls: nonZero(req.Calls), Deadline: nonZero(req.Deadline), Spindown: nonZero(req.Spindown),
+			Cache: nonZero(req.Cache), RateSchedule: nonZero(req.RateSchedule),
+		}, req.Keys) {
+			return api.Drive{}, fsapi.Errorf(fsapi.Exist, "all groups share drive %s, which has another place or other settings: "+
+				"run 'strake drive set' without --group, or choose another name", req.Name)
+		}
+		return h.drives.showDrive(ctx, api.Named{Name: req.Name})
 	}
 	defer sharing.Wake()
+	req.Path = h.newDriveAt(req.Path, req.Keys)
 	d, err := h.drives.addDrive(ctx, req)
 	if err != nil {
 		return d, err
+	}
+	if sharing.Follows(ctx) && !req.TakeOver {
+		d.Note = problem.Lines(d.Note, "only this group uses the drive, and recovery kits do not list it. Without --group, a drive serves all groups")
 	}
 	if h.publish(ctx) && !req.TakeOver || d.Kind == drives.KindDir {
 		return h.withParts(ctx, d), nil
@@ -248,8 +295,11 @@ func (h *AllGroups) addDrive(ctx context.Context, req api.DriveAdd) (api.Drive, 
 
 func (h *AllGroups) setDrive(ctx context.Context, req api.DriveSet) (api.Drive, error) {
 	own := api.DriveSet{Name: req.Name, Path: req.Path, TakeOver: req.TakeOver} // the only fields that a further group may change itself
-	if err := h.refusePart(ctx, "drive set", req.Name); err != nil && req != own {
-		return api.Drive{}, err
+	if _, shared := h.sharedPart(ctx, req.Name); shared && req != own {
+		if t := h.drives.drives; !t.InForce(t.ByName(req.Name), req) {
+			return api.Drive{}, drives.ErrShared("drive set")
+		}
+		return h.drives.showDrive(ctx, api.Named{Name: req.Name})
 	}
 	ps := h.parts(ctx, req.Name) // before the name or the place changes
 	d, err := h.drives.setDrive(ctx, req)
@@ -275,8 +325,11 @@ func (h *AllGroups) setDrive(ctx context.Context, req api.DriveSet) (api.Drive, 
 }
 
 func (h *AllGroups) evacuateDrive(ctx context.Context, req api.Named) (api.Drive, error) {
-	if err := h.refusePart(ctx, "drive evacuate", req.Name); err != nil {
-		return api.Drive{}, err
+	if parent, shared := h.sharedPart(ctx, req.Name); shared {
+		if state, _ := drive.ParseState(parent.State); !state.Leaving() { // an unknown state is not leaving
+			return api.Drive{}, drives.ErrShared("drive evacuate")
+		}
+		return h.drives.showDrive(ctx, api.Named{Name: req.Name})
 	}
 	d, err := h.drives.evacuateDrive(ctx, req)
 	if err != nil {
@@ -292,13 +345,14 @@ func (h *AllGroups) evacuateDrive(ctx context.Context, req api.Named) (api.Drive
 }
 
 func (h *AllGroups) replaceDrive(ctx context.Context, req api.DriveReplace) (api.DriveReplaced, error) {
-	if err := h.refusePart(ctx, "drive replace", req.Name); err != nil {
-		return api.DriveReplaced{}, err
+	if parent, shared := h.sharedPart(ctx, req.Name); shared {
+		return h.replacedPart(ctx, parent, req)
 	}
 	ps := h.parts(ctx, req.Name)
 	if err := route.Failures(ps); err != nil {
 		return api.DriveReplaced{}, fsapi.Errorf(fsapi.NoDevice, "nothing was changed: try again when all groups answer: %w", err)
 	}
+	req.Path = h.newDriveAt(req.Path, req.Keys)
 	out, err := h.drives.replaceDrive(ctx, req)
 	if err != nil {
 		return out, err
@@ -326,6 +380,26 @@ func (h *AllGroups) replaceDrive(ctx context.Context, req api.DriveReplace) (api
 	return out, cmp.Or(unstarted, partialFailure(route.Failures(answers)))
 }
 
+// replacedPart answers the repetition, in a further group, of a replacement that group 0 has begun.
+func (h *AllGroups) replacedPart(ctx context.Context, parent drives.Spec, req api.DriveReplace) (out api.DriveReplaced, err error) {
+	list, err := h.jobs.listJobs(ctx, api.Empty{})
+	if err != nil {
+		return out, err
+	}
+	i := slices.IndexFunc(list.Jobs, isReplaceJob(req.Name))
+	if i < 0 || !h.partHas(parent, req.Path, req.DriveSettings, req.Keys) {
+		return out, drives.ErrShared("drive replace")
+	}
+	out.Job = list.Jobs[i]
+	out.Drive, err = h.drives.showDrive(ctx, api.Named{Name: req.Name})
+	return out, err
+}
+
+// isReplaceJob matches the jobs that copy the data of a replaced drive to the drive named to.
+func isReplaceJob(to string) func(api.Job) bool {
+	return func(j api.Job) bool { return j.Kind == upkeep.JobReplace && j.Args[1] == to }
+}
+
 // replaceJobs returns the jobs with which further groups copy their parts to a new drive.
 func (h *AllGroups) replaceJobs(ctx context.Context, old parts, to string) (ids []uint64, err error) {
 	h.lists(ctx) // waits until the groups have applied the map
@@ -334,7 +408,7 @@ func (h *AllGroups) replaceJobs(ctx context.Context, old parts, to string) (ids 
 			continue
 		}
 		list, _ := client.Invoke(ctx, h.routes.Client(p.Group), apiv1.ListJobs, api.Empty{})
-		if i := slices.IndexFunc(list.Jobs, func(j api.Job) bool { return j.Kind == upkeep.JobReplace && j.Args[1] == to }); i >= 0 {
+		if i := slices.IndexFunc(list.Jobs, isReplaceJob(to)); i >= 0 {
 			ids = appendJob(ids, p.Group, list.Jobs[i].ID)
 		} else {
 			err = fsapi.Errorf(fsapi.Busy, "the drive is replaced, but group %d has not begun to copy its data: "+

@@ -121,7 +121,7 @@ func appendJob(ids []uint64, group uint32, id uint64) []uint64 {
 }
 
 func (h *AllGroups) jobRate(ctx context.Context, req api.JobRate) (api.JobRate, error) {
-	if h.drives.drives.Sharing.Follows(ctx) {
+	if h.drives.drives.Sharing.Follows(ctx) && req.Rate != h.jobs.upkeep.Rate() {
 		return req, drives.ErrShared("job rate")
 	}
 	out, err := h.jobs.jobRate(ctx, req)

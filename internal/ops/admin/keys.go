@@ -44,6 +44,9 @@ type keyAdmin struct {
 // the password file for the next start.
 func (h *keyAdmin) passwd(ctx context.Context, req api.Passwd) (api.Empty, error) {
 	defer h.master.lock()()
+	if h.master.follows() && h.node.Keys.HasPassword([]byte(req.New)) {
+		return api.Empty{}, nil
+	}
 	if err := h.master.checkChange(); err != nil {
 		return api.Empty{}, err
 	}
@@ -85,6 +88,9 @@ func checkProtectedLen(password string) error {
 // decrypted. With req.Off, it stores the password on disk again.
 func (h *keyAdmin) protect(ctx context.Context, req api.KeyProtect) (api.Empty, error) {
 	defer h.master.lock()()
+	if h.master.follows() && datadir.PasswordDir(h.node).Protected() != req.Off && (req.Off || h.node.Keys.HasPassword([]byte(req.New))) {
+		return api.Empty{}, nil
+	}
 	if err := h.master.checkChange(); err != nil {
 		return api.Empty{}, err
 	}
@@ -130,14 +136,16 @@ func (h *keyAdmin) protect(ctx context.Context, req api.KeyProtect) (api.Empty, 
 // password.
 func (h *keyAdmin) wrapKeys(ctx context.Context, req api.KeyWrap) (api.Empty, error) {
 	defer h.master.lock()()
+	if h.master.follows() && h.hasWrapping(req.Name) && (req.Password == "" || h.node.Keys.HasPassword([]byte(req.Password))) {
+		return api.Empty{}, nil
+	}
 	if err := h.master.checkChange(); err != nil {
 		return api.Empty{}, err
 	}
 	if req.Password != "" && req.Name != keyring.KindPassword.String() {
 		return api.Empty{}, fsapi.Errorf(fsapi.Invalid, "a password was given, but %s is not a password", req.Name)
 	}
-	has := slices.ContainsFunc(h.node.Keys.Wrappings(), func(w keyring.Wrapping) bool { return w.Name == req.Name })
-	if req.Name == keyring.KindPassword.String() && has {
+	if req.Name == keyring.KindPassword.String() && h.hasWrapping(req.Name) {
 		return api.Empty{}, fsapi.Errorf(fsapi.Exist, "a password wraps the keyring already: change it with `strake key passwd`, which asks for the old one")
 	}
 	kek, err := h.node.FreshKEK(req.Name, req.Password)
@@ -154,6 +162,10 @@ func (h *keyAdmin) wrapKeys(ctx context.Context, req api.KeyWrap) (api.Empty, er
 	return api.Empty{}, errors.Join(h.backups.Flush(ctx), h.master.publish(ctx))
 }
 
+func (h *keyAdmin) hasWrapping(name string) bool {
+	return slices.ContainsFunc(h.node.Keys.Wrappings(), func(w keyring.Wrapping) bool { return w.Name == name })
+}
+
 // keepPassword puts a new password where the next start looks for it, unless
 // the configuration gives one.
 func (h *keyAdmin) keepPassword(req api.KeyWrap) error {
@@ -167,6 +179,9 @@ func (h *keyAdmin) keepPassword(req api.KeyWrap) error {
 
 func (h *keyAdmin) unwrapKeys(ctx context.Context, req api.Named) (api.Empty, error) {
 	defer h.master.lock()()
+	if h.master.follows() && !h.hasWrapping(req.Name) {
+		return api.Empty{}, nil
+	}
 	if err := h.master.checkChange(); err != nil {
 		return api.Empty{}, err
 	}

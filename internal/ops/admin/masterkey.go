@@ -125,13 +125,17 @@ func (h *MasterKey) reseal(ctx context.Context, k datadir.SharedKeys) error {
 // checkChange fails if the wrappings cannot be changed here, or not for all groups.
 func (h *MasterKey) checkChange() error {
 	switch first := h.node.Config.Group == 0; {
-	case !first && h.shared():
+	case h.follows():
 		return fsapi.Errorf(fsapi.Invalid, "all groups share the password and the other keys: run the command without --group")
 	case first && !h.shared() && (len(h.host.States()) > 0 || !h.routes.Empty()): // routes too, since a node that has just joined hosts no group yet
 		return errOwnKeys
 	}
 	return nil
 }
+
+// follows reports whether this is a further group, whose wrappings group 0 changes. A change that is in force
+// already succeeds there, since scripts for releases before 0.23.0 repeat it in each group.
+func (h *MasterKey) follows() bool { return h.node.Config.Group != 0 && h.shared() }
 
 // checkVoters extends leader.CheckProtection to the voters of all groups.
 func (h *MasterKey) checkVoters() error {

@@ -1,6 +1,7 @@
 package drives
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -152,6 +153,23 @@ func (m *Manager) Change(ctx context.Context, id fsapi.DriveID, req api.DriveSet
 		}
 	}
 	return m.apply(ctx, old, rec)
+}
+
+// InForce reports whether Change would leave a drive as it is. A request to take its location over never does.
+func (t *Table) InForce(id fsapi.DriveID, req api.DriveSet) bool {
+	old, known := t.Record(id)
+	rec := old
+	assign(&rec.Name, req.Rename)
+	assign(&rec.Where, req.Path)
+	assign(&rec.State, req.State)
+	applySettings(&rec, &req.DriveSettings)
+	if req.Keys != nil {
+		stored, err := t.StoredKeys(old)
+		if err != nil || *cmp.Or(stored, new(api.BucketKeys)) != *req.Keys {
+			return false
+		}
+	}
+	return known && rec == old && !req.TakeOver
 }
 
 // SetState gives a drive any state, including those in which it is emptied, which Change refuses.

@@ -129,7 +129,7 @@ func (s *Sharing) CheckRemoval(ctx context.Context, command string, ids ...fsapi
 	return nil
 }
 
-// ErrShared is the fsapi.Invalid for a command that only group 0 can carry out.
+// ErrShared is the fsapi.Invalid for a change that would affect the other groups too, and is not in force yet.
 func ErrShared(command string) error {
 	return fsapi.Errorf(fsapi.Invalid, "all groups share the drives: run 'strake %s' without --group", command)
 }
