@@ -95,11 +95,15 @@ func (s *server) startOps() {
 func (s *server) startNotices(ctx context.Context) error {
 	st := s.store
 	self, _ := s.stack.nodes.Table.Leader()
-	return s.stack.notices.Start(ctx, health.NoticeOptions{
+	err := s.stack.notices.Start(ctx, health.NoticeOptions{
 		Node: &st.Node, Name: self.Name, Settings: s.live, Drives: st.Drives, Upkeep: st.Upkeep, Backups: st.Backups, Jobs: s.stack.admin.Jobs,
 		Problems: s.checker().ForNotices, Certificates: s.certificates, Run: st.Run, ChangeSettings: s.stack.nodes.ChangeSettings, Uplink: s.stack.uplink,
 		Failover: s.term != nil,
 	})
+	if err == nil {
+		s.stack.notices.WatchSurplus(ctx, func(ctx context.Context) ([]api.Surplus, error) { return s.stack.admin.All.Surplus(ctx, nil) })
+	}
+	return err
 }
 
 // doorsWith returns the open doors that implement T; none while the server starts or stops.

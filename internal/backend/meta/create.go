@@ -159,7 +159,7 @@ func (tx *Tx) addLink(dir *Inode, name string, in *Inode) error {
 	if err != nil {
 		return err
 	}
-	if err := tx.recheckCopiesAfterMove(in, in.Parent, dir.Ino); err != nil {
+	if err := tx.recheckCopiesAfterLink(in, in.Parent, dir.Ino); err != nil {
 		return err
 	}
 	if in.embedded {

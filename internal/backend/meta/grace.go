@@ -13,11 +13,11 @@ import (
 	"github.com/strakefs/strake/internal/core/policy"
 )
 
-// Grace records copies that a change of policy has dropped, and that upkeep keeps for a while (D25). The transaction
+// Grace records copies that a change of policy or a move has dropped, and that upkeep keeps for a while (D25). The transaction
 // of the change writes one record, whatever the amount of data. It is stored as JSON in a setting.
 type Grace struct {
 	Volume fsapi.VolumeID `json:"volume"`
-	Ino    fsapi.Ino      `json:"inode"` // whose policy was changed; the root unless Scope is GraceInode
+	Ino    fsapi.Ino      `json:"inode"` // which was moved, or whose policy was changed; the root unless Scope is GraceInode
 	Scope  GraceScope     `json:"scope"`
 	Held   policy.Copies  `json:"-"`     // pinned, one for each tier
 	Undo   string         `json:"undo"`  // the value of the key copies before the change; "": it was inherited

@@ -122,9 +122,17 @@ func (tx *Tx) recheckPolicy(in *Inode) error {
 	return nil
 }
 
-// recheckCopiesAfterMove queues an inode that is moved or linked from one directory to another, if the two want different copies
-// or a pending walk above from would now miss it. It reads nothing in a volume without policies and queued trees.
+// recheckCopiesAfterMove is recheckCopiesAfterLink for an inode that also leaves from. The copies that it loses get a Grace.
 func (tx *Tx) recheckCopiesAfterMove(in *Inode, from, to fsapi.Ino) error {
+	if err := noteMoveGrace(tx, in, from, to); err != nil {
+		return err
+	}
+	return tx.recheckCopiesAfterLink(in, from, to)
+}
+
+// recheckCopiesAfterLink queues an inode of one directory that gets a name in another, if the two want different copies
+// or a pending walk above from would now miss it. It reads nothing in a volume without policies and queued trees.
+func (tx *Tx) recheckCopiesAfterLink(in *Inode, from, to fsapi.Ino) error {
 	dir := in.Type == fsapi.TypeDirectory
 	if !holdsData(in.Type, in.Used) || dir && from == to { // directories are walked by number, files by name
 		return nil

@@ -19,10 +19,10 @@ type Warned struct {
 // Warnings returns the Warned of an answer that embeds it.
 func (w *Warned) Warnings() *Warned { return w }
 
-// Surplus describes copies that a changed storage policy no longer requires. They are kept for a grace period.
+// Surplus describes copies that a changed storage policy or a move no longer requires. They are kept for a grace period.
 type Surplus struct {
 	Volume string `json:"volume"`
-	// Path is where the policy was changed. It is empty for the volume's own policy.
+	// Path is what was moved, or where the policy was changed. It is empty for the volume's own policy.
 	Path   string    `json:"path,omitempty"`
 	Copies string    `json:"copies"` // as in a policy
 	Drives []string  `json:"drives"` // the drives of those copies' tiers
