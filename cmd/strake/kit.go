@@ -29,10 +29,11 @@ type kitCmd struct {
 }
 
 type kitCreateCmd struct {
+	yesFlag
 	Output string `short:"o" help:"File to create; '-' prints the kit (default: strake-recovery-kit-ID.txt in this directory)." placeholder:"FILE"`
 }
 
-func (c *kitCreateCmd) Run(g *globals) error { return offerKit(g, c.Output) }
+func (c *kitCreateCmd) Run(g *globals) error { return c.offer(g, c.Output) }
 
 // savedKit is the JSON output of 'strake kit' when the kit was written to a file.
 type savedKit struct {
@@ -40,17 +41,20 @@ type savedKit struct {
 	File string `json:"file"`
 }
 
-// offerKit creates a recovery kit and writes it to a new file. An empty name selects a default in the current
-// directory, and "-" standard output. If the file cannot be written, the kit is revoked. On a terminal, offerKit
+// offerKit is 'strake kit --output file'.
+func offerKit(g *globals, file string) error { return new(kitCreateCmd).offer(g, file) }
+
+// offer creates a recovery kit and writes it to a new file. An empty name selects a default in the current
+// directory, and "-" standard output. If the file cannot be written, the kit is revoked. On a terminal, offer
 // then asks whether the kit is in a safe place.
-func offerKit(g *globals, file string) error {
+func (c *kitCreateCmd) offer(g *globals, file string) error {
 	if strings.HasPrefix(file, "~/") { // no shell has expanded a reply to a prompt, or --output=~/x
 		file = kong.ExpandPath(file)
 	}
 	if err := checkKitFile(file); err != nil {
 		return err
 	}
-	k, err := client.Invoke(g.ctx, g.client(), apiv1.CreateKit, api.Empty{})
+	k, err := postConfirmed(g, c.yesFlag, apiv1.CreateKit, api.Empty{})
 	if err != nil {
 		return err
 	}

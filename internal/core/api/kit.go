@@ -45,6 +45,7 @@ type Kit struct {
 	Complete bool   `json:"whole"`
 	// Notes describe gaps in the kit, and name an older kit that was revoked to make room.
 	Notes []string `json:"notes,omitempty"`
+	Warned
 }
 
 // KitID names a recovery kit.

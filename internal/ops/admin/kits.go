@@ -19,6 +19,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/datadir"
 	"github.com/strakefs/strake/internal/store/drives"
@@ -233,7 +234,7 @@ func (h *Kits) create(ctx context.Context, _ api.Empty) (api.Kit, error) {
 	if err := h.keys.master.checkChange(); err != nil {
 		return api.Kit{}, err
 	}
-	notes, err := h.makeRoom(ctx)
+	displaced, err := h.confirmDisplaced(ctx)
 	if err != nil {
 		return api.Kit{}, err
 	}
@@ -244,29 +245,37 @@ func (h *Kits) create(ctx context.Context, _ api.Empty) (api.Kit, error) {
 		undo, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 		defer cancel()
 		_ = h.remove(undo, key.ID()) // a leftover wrapping is harmless, since its key was never disclosed
-		for _, note := range notes { // the revocation cannot be undone
-			err = fsapi.Errorf(fsapi.KindOf(err), "%w\n%s", err, note)
-		}
 		return api.Kit{}, fsapi.Wrap(fsapi.KindOf(err), err, "no recovery kit was made")
 	}
-	out.Notes = append(out.Notes, notes...)
+	for _, id := range displaced { // only now, so that a failure leaves all kits valid
+		note := fmt.Sprintf("Kit %s, which was not marked as saved, was revoked: a store has at most %d.", id, maxKits)
+		if err := h.revokeEverywhere(ctx, id); err != nil {
+			note = fmt.Sprintf("Kit %s may not be fully revoked: %s", id, problem.OneLine(err))
+		}
+		out.Notes = append(out.Notes, note)
+	}
 	return out, nil
 }
 
-// makeRoom revokes the oldest kit that was not saved, if there are too many. It runs before issue, which then
-// carries the revocation to all groups and drives.
-func (h *Kits) makeRoom(ctx context.Context) (notes []string, err error) {
+// confirmDisplaced returns the kits that must make room for a new one, the oldest that were not saved, and confirms that.
+func (h *Kits) confirmDisplaced(ctx context.Context) (ids []string, err error) {
 	list, err := h.list(ctx)
 	if err != nil || len(list) < maxKits {
 		return nil, err
 	}
-	i := slices.IndexFunc(list, func(k api.KitInfo) bool { return k.Saved == nil })
-	if i < 0 {
-		return nil, fsapi.Errorf(fsapi.Busy, "there are %d saved recovery kits, which is the most: revoke the oldest with 'strake kit remove %s'",
-			len(list), list[0].ID)
+	var losses []string
+	for _, k := range list {
+		if k.Saved == nil && len(list)-len(ids) >= maxKits {
+			ids = append(ids, k.ID)
+			losses = append(losses, fmt.Sprintf("A store has at most %d recovery kits. The new one replaces kit %s of %s, "+
+				"which is not marked as saved: copies of that kit then no longer open the store.", maxKits, k.ID, k.Created.Format(time.DateOnly)))
+		}
 	}
-	note := fmt.Sprintf("Kit %s, which nobody said was saved, was revoked: a store has at most %d.", list[i].ID, maxKits)
-	return []string{note}, h.remove(ctx, list[i].ID)
+	if len(list)-len(ids) >= maxKits {
+		return nil, fsapi.Errorf(fsapi.Busy, "there are %d saved recovery kits, which is the most: revoke the oldest with 'strake kit remove %s'",
+			len(list)-len(ids), list[0].ID)
+	}
+	return ids, rest.Confirm(ctx, losses...)
 }
 
 // issue wraps the master key with key, copies the keyrings and the metadata to the drives, and renders the kit.
@@ -373,14 +382,19 @@ func (h *Kits) revoke(ctx context.Context, req api.KitID) (out api.Warned, err e
 			return out, err
 		}
 	}
+	return out, h.revokeEverywhere(ctx, id)
+}
+
+// revokeEverywhere removes a kit, and carries that to the drives and the further groups.
+func (h *Kits) revokeEverywhere(ctx context.Context, id string) error {
 	if err := h.remove(ctx, id); err != nil {
-		return out, err
+		return err
 	}
 	if err := h.keys.backups.Flush(ctx); err != nil {
-		return out, fsapi.Errorf(fsapi.KindOf(err), "kit %s is revoked, but still opens the keyring on drives that cannot be written now: %w", id, err)
+		return fsapi.Errorf(fsapi.KindOf(err), "kit %s is revoked, but still opens the keyring on drives that cannot be written now: %w", id, err)
 	}
 	defer h.keys.master.lock()()
-	return out, h.keys.master.publish(ctx)
+	return h.keys.master.publish(ctx)
 }
 
 // remove takes a kit out of this group's keyring, if it is there.
