@@ -197,7 +197,7 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 
 		rest.JSON(apiv1.ListDrives, read, a.All.listDrives),
 		rest.JSON(apiv1.ShowDrive, read, a.All.showDrive),
-		rest.JSON(apiv1.AddDrive, admin, a.All.addDrive),
+		rest.JSON(apiv1.AddDrive, admin, a.All.addDriveConfirmed),
 		rest.JSON(apiv1.SetDrive, admin, a.All.setDrive),
 		rest.JSON(apiv1.ReplaceDrive, admin, a.All.replaceDrive),
 		rest.JSON(apiv1.EvacuateDrive, admin, a.All.evacuateDrive),

@@ -17,6 +17,7 @@ import (
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/core/units"
+	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/store/survival"
 	"github.com/strakefs/strake/internal/store/volumes"
@@ -63,6 +64,16 @@ func (h *Drives) addDrive(ctx context.Context, req api.DriveAdd) (api.Drive, err
 		d.Note = problem.Lines(d.Note, "new data goes there, too; "+h.upkeep.RebalanceNote(d.Kind))
 	}
 	return d, err
+}
+
+// addDriveConfirmed is addDrive for a typed path, whose disk may not be mounted. The set-up lists the disks itself.
+func (h *AllGroups) addDriveConfirmed(ctx context.Context, req api.DriveAdd) (api.Drive, error) {
+	if warning := h.drives.manager.UnmountedWarning(ctx, req.Path); warning != "" {
+		if err := rest.Confirm(ctx, warning); err != nil {
+			return api.Drive{}, err
+		}
+	}
+	return h.addDrive(ctx, req)
 }
 
 // fullReason explains why a reachable drive has no free space.

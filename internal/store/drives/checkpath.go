@@ -255,3 +255,30 @@ func (t *Table) recordMounts(ctx context.Context) {
 		}
 	}
 }
+
+// systemDirs are the directories in which nobody expects a disk of its own.
+var systemDirs = []string{"/home", "/opt", "/private", "/root", "/tmp", "/Users", "/usr", "/var"}
+
+// UnmountedWarning warns of a new drive's directory that is on the system disk, although its path suggests another, as
+// /mnt/disk2/strake does. It returns "" for any other place. CheckNewPath refuses only what fstab(5) proves to be a mistake.
+func (m *Manager) UnmountedWarning(ctx context.Context, path string) string {
+	if !filepath.IsAbs(path) || inside(path, m.n.Dir.Path) {
+		return ""
+	}
+	text, _ := within(ctx, m.n.Clock, OpenTimeout, func() (string, error) { // adding the drive reports a disk that hangs
+		if _, err := dir.ReadIdentity(m.n.FS, path); !errors.Is(err, fsapi.NotExist) || m.checkNewPath(ctx, path) != nil {
+			return "", nil // it is a drive already, or will be refused
+		}
+		return unmountedWarning(path, device.Of(path).Mount), nil
+	}, func(string) {})
+	return text
+}
+
+// unmountedWarning is UnmountedWarning for a path on the file system at mount.
+func unmountedWarning(path, mount string) string {
+	if mount != "/" || slices.ContainsFunc(systemDirs, func(dir string) bool { return inside(path, dir) }) {
+		return ""
+	}
+	return path + " is on the system disk. If it is meant to be on another disk, that one is not mounted: " +
+		"the drive's data then fills the system disk, and is lost with it."
+}
