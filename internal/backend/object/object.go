@@ -97,6 +97,22 @@ type Versioned interface {
 	KeepsDeleted(ctx context.Context, prefix string) (bool, error)
 }
 
+// Expiry is what the lifecycle rules of a bucket do to current objects. A greater value is worse.
+type Expiry int
+
+// The values of Expiry.
+const (
+	NoExpiry Expiry = iota
+	Archives        // they move to a class that cannot be read at once
+	Deletes
+)
+
+// Expiring is a Store whose provider may have lifecycle rules.
+type Expiring interface {
+	// Expiry returns the worst that a rule does to any of the store's objects. Its errors are those of Versioned.KeepsDeleted.
+	Expiry(ctx context.Context) (Expiry, error)
+}
+
 // ClassChecker is a Store that can test its storage class, which small objects do not get.
 type ClassChecker interface {
 	// CheckClass asks the provider to accept Info.Class for an unused key. It stores nothing.

@@ -58,7 +58,7 @@ func TestVersioningProblem(t *testing.T) {
 	srv.Bucket(t, "bucket")
 	t.Setenv("AWS_ACCESS_KEY_ID", srv.AccessKey)
 	t.Setenv("AWS_SECRET_ACCESS_KEY", srv.SecretKey)
-	var denied atomic.Bool
+	var denied, expires atomic.Bool
 	endpoint := srv.Like(t, func(w http.ResponseWriter, q *http.Request, next http.Handler) {
 		switch {
 		case q.URL.Query().Has("versioning"):
@@ -67,6 +67,8 @@ func TestVersioningProblem(t *testing.T) {
 			next.ServeHTTP(w, q)
 		case denied.Load():
 			servers.Refuse(w, http.StatusForbidden, "AccessDenied", "no")
+		case expires.Load():
+			_, _ = io.WriteString(w, "<LifecycleConfiguration><Rule><Status>Enabled</Status><Expiration><Days>90</Days></Expiration></Rule></LifecycleConfiguration>")
 		default:
 			servers.Refuse(w, http.StatusNotFound, "NoSuchLifecycleConfiguration", "none")
 		}
@@ -91,6 +93,11 @@ func TestVersioningProblem(t *testing.T) {
 			t.Error("the bucket was asked again at once")
 		}
 		warns(n, true)
+		expires.Store(true)
+		_, err := n.show(t.Context(), "cloud")
+		if list := n.Problems(); err != nil || len(list) != 2 || list[0].Kind != "bucket_expires_objects" || list[0].Level != "critical" {
+			t.Errorf("with a rule that deletes current objects: %+v, %v", list, err)
+		}
 		denied.Store(true)
 		d, err := n.show(t.Context(), "cloud")
 		if warns(n, false); err != nil || d.Errors != 0 {

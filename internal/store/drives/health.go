@@ -238,7 +238,7 @@ func (m *Manager) Retry(ctx context.Context, id fsapi.DriveID) {
 		probe, end := context.WithTimeout(ctx, ProbeTimeout)
 		defer end()
 		_ = w.ProbeNow(probe) // the result shows in its status
-	case m.Table.Versioning.last(id).keeps:
+	case m.Table.Versioning.last(id).warns():
 		m.Table.Versioning.query(ctx, id)
 	}
 }

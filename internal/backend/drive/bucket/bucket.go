@@ -180,6 +180,14 @@ func (d *Drive) KeepsDeleted(ctx context.Context, prefix string) (bool, error) {
 	return false, fsapi.NotSupported
 }
 
+// Expiry implements object.Expiring.
+func (d *Drive) Expiry(ctx context.Context) (object.Expiry, error) {
+	if e, ok := d.store.(object.Expiring); ok {
+		return e.Expiry(ctx)
+	}
+	return object.NoExpiry, fsapi.NotSupported
+}
+
 // fail adds the drive and the blob to an error of the object store. A bare io.EOF passes through.
 func (d *Drive) fail(err error, verb, name string) error {
 	if err == nil || err == io.EOF { //nolint:errorlint // ReadAt returns it bare

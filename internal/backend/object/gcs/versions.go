@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/backend/object/provider"
 )
 
@@ -27,6 +28,9 @@ type lifecycleRule struct {
 		IsLive                       *bool
 		NumNewerVersions             int
 		MatchesPrefix, MatchesSuffix []string
+		// No current object of ours meets these.
+		DaysSinceNoncurrentTime, DaysSinceCustomTime *int
+		NoncurrentTimeBefore, CustomTimeBefore       string
 	}
 }
 
@@ -50,4 +54,19 @@ func (b *bucket) Expires(ctx context.Context, prefix string) (bool, error) {
 		covers := len(c.MatchesPrefix) == 0 || slices.ContainsFunc(c.MatchesPrefix, func(p string) bool { return strings.HasPrefix(prefix, p) })
 		return r.Action.Type == "Delete" && (c.IsLive == nil || !*c.IsLive) && c.NumNewerVersions == 0 && len(c.MatchesSuffix) == 0 && covers
 	}), err
+}
+
+// Expiry implements provider.Versioned. All of Google's storage classes can be read at once.
+func (b *bucket) Expiry(ctx context.Context, prefix string) (object.Expiry, error) {
+	s, err := b.settings(ctx)
+	for _, r := range s.Lifecycle.Rule {
+		c := &r.Condition
+		overlaps := len(c.MatchesPrefix) == 0 || slices.ContainsFunc(c.MatchesPrefix, func(p string) bool { return provider.PrefixesOverlap(prefix, p) })
+		noncurrent := c.IsLive != nil && !*c.IsLive || c.NumNewerVersions > 0 || c.DaysSinceNoncurrentTime != nil || c.NoncurrentTimeBefore != ""
+		foreign := len(c.MatchesSuffix) > 0 || c.DaysSinceCustomTime != nil || c.CustomTimeBefore != ""
+		if r.Action.Type == "Delete" && overlaps && !noncurrent && !foreign {
+			return object.Deletes, nil
+		}
+	}
+	return object.NoExpiry, err
 }

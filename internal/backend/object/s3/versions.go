@@ -9,6 +9,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
+	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/backend/object/provider"
 )
 
@@ -23,33 +24,56 @@ func (b *bucket) Versioning(ctx context.Context) (bool, error) {
 	return out.Status == types.BucketVersioningStatusEnabled, nil
 }
 
-// Expires implements provider.Versioned.
-func (b *bucket) Expires(ctx context.Context, prefix string) (bool, error) {
+func (b *bucket) lifecycleRules(ctx context.Context) ([]types.LifecycleRule, error) {
 	out, err := b.client.GetBucketLifecycleConfiguration(ctx, &s3.GetBucketLifecycleConfigurationInput{Bucket: &b.name})
 	if code(err) == "NoSuchLifecycleConfiguration" {
-		return false, nil
+		return nil, nil
 	}
 	if err != nil {
-		return false, classify(err)
+		return nil, classify(err)
 	}
-	return slices.ContainsFunc(out.Rules, func(r types.LifecycleRule) bool { return expires(&r, prefix) }), nil
+	return out.Rules, nil
 }
 
-// expires reports whether a rule removes all noncurrent versions below a prefix. A deleted segment has
-// one version and no tags, so a rule that keeps the newest versions, or selects by tag, removes none.
-func expires(r *types.LifecycleRule, prefix string) bool {
-	e := r.NoncurrentVersionExpiration
-	if r.Status != types.ExpirationStatusEnabled || e == nil || aws.ToInt32(e.NewerNoncurrentVersions) > 0 {
-		return false
-	}
-	below := aws.ToString(r.Prefix) //nolint:staticcheck // older rules have no filter
+// rulePrefix returns the prefix of the keys to which a rule applies. ok is false if it applies to none of ours, which have no tags.
+func rulePrefix(r *types.LifecycleRule) (prefix string, ok bool) {
+	prefix = aws.ToString(r.Prefix) //nolint:staticcheck // older rules have no filter
 	if f := r.Filter; f != nil {
 		if f.Tag != nil || f.And != nil && len(f.And.Tags) > 0 {
-			return false
+			return "", false
 		}
-		if below += aws.ToString(f.Prefix); f.And != nil {
-			below += aws.ToString(f.And.Prefix)
+		if prefix += aws.ToString(f.Prefix); f.And != nil {
+			prefix += aws.ToString(f.And.Prefix)
 		}
 	}
-	return strings.HasPrefix(prefix, below)
+	return prefix, r.Status == types.ExpirationStatusEnabled
+}
+
+// Expires implements provider.Versioned. A deleted segment has one version, so a rule that keeps the newest versions
+// removes none.
+func (b *bucket) Expires(ctx context.Context, prefix string) (bool, error) {
+	rules, err := b.lifecycleRules(ctx)
+	return slices.ContainsFunc(rules, func(r types.LifecycleRule) bool {
+		below, ok := rulePrefix(&r)
+		e := r.NoncurrentVersionExpiration
+		return ok && e != nil && aws.ToInt32(e.NewerNoncurrentVersions) == 0 && strings.HasPrefix(prefix, below)
+	}), err
+}
+
+// Expiry implements provider.Versioned. An expiration without days or a date removes only delete markers.
+func (b *bucket) Expiry(ctx context.Context, prefix string) (worst object.Expiry, err error) {
+	rules, err := b.lifecycleRules(ctx)
+	archives := func(t types.Transition) bool {
+		return t.StorageClass == types.TransitionStorageClassGlacier || t.StorageClass == types.TransitionStorageClassDeepArchive
+	}
+	for _, r := range rules {
+		switch below, ok := rulePrefix(&r); {
+		case !ok || !provider.PrefixesOverlap(prefix, below):
+		case r.Expiration != nil && (aws.ToInt32(r.Expiration.Days) > 0 || r.Expiration.Date != nil):
+			return object.Deletes, nil
+		case slices.ContainsFunc(r.Transitions, archives):
+			worst = object.Archives
+		}
+	}
+	return worst, err
 }
