@@ -1,6 +1,7 @@
 package notice
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -49,6 +50,9 @@ type deliverer struct {
 	fallback fallback
 	failures int // consecutive
 	deferred []deferral
+	// Recipients that miss messages make the receiver count as failing, so that the others learn of it.
+	refused   error // for good, at the last message
+	abandoned error // of a deferral that was given up, until a recipient that deferred accepts a message
 }
 
 // deferral is a message that some recipients have accepted, and that the others want to be sent later. It is kept
@@ -78,7 +82,7 @@ func (d *deliverer) run(ctx context.Context) {
 func (d *deliverer) record(err error) time.Duration {
 	if err == nil {
 		d.fallback, d.failures = fullBatch, 0
-		d.n.setStatus(d.r, nil)
+		d.n.setStatus(d.r, cmp.Or(d.refused, d.abandoned))
 		return sendInterval
 	}
 	wait := retryPolicy.Wait(d.failures)
@@ -161,9 +165,17 @@ func (d *deliverer) send(ctx context.Context, a deferral) error {
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
 	err := a.to.Send(ctx, a.message)
+	if err == nil {
+		if d.abandoned = nil; a.attempts == 0 {
+			d.refused = nil
+		}
+	}
 	partial, ok := errors.AsType[*PartialError](err)
 	if !ok {
 		return err
+	}
+	if a.attempts == 0 {
+		d.refused = permanentRefusals(partial.Refused)
 	}
 	d.n.o.Log.Warn("a notice did not reach all recipients", "receiver", d.r.Name, "err", partial.Refused)
 	if partial.retry != nil {
@@ -173,9 +185,19 @@ func (d *deliverer) send(ctx context.Context, a deferral) error {
 	return nil
 }
 
+// permanentRefusals returns those of the joined errors of recipients that are not temporary, or nil.
+func permanentRefusals(err error) error {
+	all := []error{err}
+	if joined, ok := err.(interface{ Unwrap() []error }); ok { //nolint:errorlint // only the outermost list is of recipients
+		all = slices.Clone(joined.Unwrap())
+	}
+	return errors.Join(slices.DeleteFunc(all, func(err error) bool { return replyClass(err) == 4 })...)
+}
+
 func (d *deliverer) postpone(a deferral, cause error) {
 	if a.attempts >= maxDeferrals {
 		d.n.o.Log.Error("giving up on recipients that keep deferring a notice", "receiver", d.r.Name, "err", cause)
+		d.abandoned = cause
 		return
 	}
 	a.attempts++
@@ -194,5 +216,8 @@ func (d *deliverer) retryDeferred(ctx context.Context) {
 	d.deferred = slices.Delete(d.deferred, i, i+1)
 	if err := d.send(ctx, a); err != nil {
 		d.postpone(a, err)
+	}
+	if d.failures == 0 {
+		d.n.setStatus(d.r, cmp.Or(d.refused, d.abandoned))
 	}
 }

@@ -151,3 +151,20 @@ func TestMailRetries(t *testing.T) {
 	wantOnce(t, got, "RCPT TO:<ann@", "RCPT TO:<nobody@", "To: <grey@")
 	wantOnce(t, transcript([]string{"ann@example.org"}, 5, "A poison.", "Last."), "strake notice list", "fix-1.")
 }
+
+// A recipient who is refused for good is a problem. One who is only deferred is not.
+func TestRefusedRecipientIsReported(t *testing.T) {
+	for other, refused := range map[string]bool{"nobody@example.org": true, "grey@example.org": false} {
+		s := newMailServer(t, "", nil, false)
+		e, err := notice.NewEmail(notice.EmailOptions{To: []string{"ann@example.org", other}, From: "strake@example.org", Server: "smtp://" + s.addr})
+		if err != nil {
+			t.Fatal(err)
+		}
+		n, c := backlog(t, e, "First.")
+		c.advance(10 * time.Second)
+		wantOnce(t, <-s.got, "RCPT TO:<"+other)
+		if err := n.Failing()["r"]; (err != nil) != refused || refused && !strings.Contains(err.Error(), other) {
+			t.Errorf("%s: failing with %v", other, err)
+		}
+	}
+}
