@@ -32,7 +32,7 @@ func (n *Store) newUpkeep() (*upkeep.Upkeep, error) {
 		RepairAfter: orNever(n.Config.Repair.After), MaxJobs: n.Config.Jobs.Running, BytesPerSecond: orNever(int64(n.Config.Jobs.Rate)),
 		UploadAge:      n.uploadAge(),
 		RebalanceAfter: n.Config.Jobs.Rebalance,
-		ScrubBudget:    upkeep.ScrubBudget{Sample: n.Config.Scrub.Sample, Download: int64(n.Config.Scrub.Download), Share: n.Drives.Sharing.ScrubShare},
+		ScrubBudget:    drives.ScrubBudget(n.Drives),
 		BatchBytes:     n.Config.Buffer(64<<20, 8<<20),
 		Defrag:         upkeep.Defrag{Volume: n.openVolume, IdleTime: orNever(n.Config.GC.DefragAfter)},
 		Copiers:        2 * segmentBuffers(&n.Config),

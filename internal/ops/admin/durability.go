@@ -220,9 +220,8 @@ func (h *Copies) allowForSampling(c *durability.Copy, spec fsapi.CopySpec, bytes
 		return
 	}
 	s := h.config.Scrub
-	bytes = int64(float64(bytes) / h.drives.Sharing.ScrubShare(list[i].ID)) // other groups use the rest of the budget
 	every := durability.Figure{Value: neverRead, Source: durability.Given}
-	if scrubs := (upkeep.ScrubBudget{Sample: s.Sample, Download: int64(s.Download)}).Rotation(bytes, s.Deep); !math.IsInf(scrubs, 1) {
+	if scrubs := drives.ScrubBudget(h.drives).For(list[i].ID, bytes).Rotation(bytes, s.Deep); !math.IsInf(scrubs, 1) {
 		every.Value = min(scrubs*durability.Years(s.Deep), neverRead)
 	}
 	if c.Bucket != nil {

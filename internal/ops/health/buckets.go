@@ -56,7 +56,8 @@ func (n *Status) addBuckets(ctx context.Context, out *api.Status) {
 			b.Drives = append(b.Drives, p.drive)
 		}
 		if p.scrubbed && c.Scrub.Deep > 0 && c.Scrub.Sample > 0 {
-			b.ScrubBudget += int64(c.Scrub.Download)
+			t := n.Checker.Drives.Table
+			b.ScrubBudget += max(int64(c.Scrub.Download), drives.ScrubBudget(t).For(t.ByName(p.drive), p.stored).Download)
 		}
 	}
 }

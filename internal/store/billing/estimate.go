@@ -33,6 +33,18 @@ func DownloadCost(b api.BucketUse, bytes int64, own []config.Price) string {
 	return price.Format(Estimate(&b, own).Total-before.Total, before.Currency) + " at " + before.Prices
 }
 
+// FreeDownloads reports whether it is known to cost nothing to download as much each month as a bucket holds.
+func FreeDownloads(b *api.BucketUse, own []config.Price) bool {
+	prices := slices.Clone(own)
+	for i := range prices {
+		if l, _ := pricesOf(b, nil); prices[i].Download < 0 && (l.ID == "" || cmp.Or(prices[i].Currency, l.Currency) != l.Currency) {
+			prices[i].Download = 1 // a price that is left out is not free
+		}
+	}
+	l, source := pricesOf(b, prices)
+	return source != "" && (l.Download == 0 || l.FreeRatio >= 1)
+}
+
 // UnusedPrices returns a warning about configured prices that match no provider, and no bucket or drive in list,
 // or "" if all match. Validation cannot reject them, since drives are added and removed at run time.
 func UnusedPrices(list []api.BucketUse, own []config.Price) string {

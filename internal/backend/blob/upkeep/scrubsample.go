@@ -28,6 +28,17 @@ type ScrubBudget struct {
 	Download int64   // bytes in a budgetPeriod, with the copy of the metadata
 	// Share returns the part of Download, from 0 to 1, that this store may use in a bucket; nil: all.
 	Share func(fsapi.DriveID) float64
+	// Free reports whether scrubs may exceed Sample and Download to read all of a bucket drive in a year; nil: of none.
+	Free func(fsapi.DriveID) bool
+}
+
+// For returns the budget of the scrubs of one bucket, in which this store has held bytes. It has no Share and no Free.
+func (b ScrubBudget) For(id fsapi.DriveID, held int64) ScrubBudget {
+	own := ScrubBudget{Sample: b.Sample, Download: b.bytes(id)}
+	if b.Free != nil && b.Free(id) { // the tenth leaves room for the metadata
+		own.Sample, own.Download = max(own.Sample, 1.0/12), max(own.Download, held/10)
+	}
+	return own
 }
 
 // bytes returns this store's Download for a bucket.
@@ -143,12 +154,25 @@ func (s *bucketSample) includes(segment fsapi.SegmentID, on fsapi.DriveID) bool 
 	})
 }
 
+// limit returns the bytes that scrubs may download from a bucket in a budgetPeriod.
+func (s *bucketSample) limit(id fsapi.DriveID) int64 {
+	var held int64
+	s.mu.Lock()
+	for _, b := range s.log.result.Buckets {
+		if b.Drive == id {
+			held = b.Held
+		}
+	}
+	s.mu.Unlock()
+	return s.log.scrubber.o.ScrubBudget.For(id, held).Download
+}
+
 // admitMetadata reports whether a bucket's copy of the metadata may be read. Half of the budget is kept for segments.
 func (s *bucketSample) admitMetadata(ctx context.Context, d drive.Info, bytes int64) bool {
 	budget := s.log.scrubber.o.ScrubBudget
 	ok := budget.Sample > 0 && budget.Download > 0
 	if ok {
-		ok, _ = s.log.scrubber.downloads.charge(ctx, d.ID, bytes, budget.bytes(d.ID)/2) // the next write of the log reports an error
+		ok, _ = s.log.scrubber.downloads.charge(ctx, d.ID, bytes, s.limit(d.ID)/2) // the next write of the log reports an error
 	}
 	s.update(d, func(b *BucketScrub) { b.MetadataSkipped = !ok })
 	return ok
@@ -189,7 +213,12 @@ func (s *bucketSample) plan(ctx context.Context) error {
 			return err
 		}
 		s.update(buckets[id], func(b *BucketScrub) {
-			b.chooseArc(rings[id], st.Next, o.ScrubBudget.Sample, o.ScrubBudget.bytes(id)-st.Spent)
+			var held int64
+			for _, e := range rings[id] {
+				held += e.bytes
+			}
+			budget := o.ScrubBudget.For(id, held)
+			b.chooseArc(rings[id], st.Next, budget.Sample, budget.Download-st.Spent)
 		})
 	}
 	return s.log.save(ctx, s.log.running)
@@ -271,7 +300,7 @@ func (s *bucketSample) check(ctx context.Context, p segmentPart, verified fsapi.
 		// The sample may have used the budget up, but damage must not wait for the next period. There is one false alarm at most.
 		sc.deep, err = s.log.scrubber.downloads.charge(ctx, p.drive(), p.size(), math.MaxInt64)
 	} else if sc.deep = false; wanted {
-		sc.deep, err = s.log.scrubber.downloads.charge(ctx, p.drive(), p.size(), scrub.o.ScrubBudget.bytes(p.drive()))
+		sc.deep, err = s.log.scrubber.downloads.charge(ctx, p.drive(), p.size(), s.limit(p.drive()))
 	}
 	if err != nil {
 		return err

@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/blobtest"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/drive"
+	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // billedDrive is a bucket that counts what a provider would bill.
@@ -135,6 +136,22 @@ func TestScrubsKeepToTheDownloadBudget(t *testing.T) {
 			t.Errorf("scrub %d has read %d objects, want %d", i, len(bucket.read), want)
 		}
 		r.clock.Advance(7 * 24 * time.Hour)
+	}
+}
+
+func TestScrubsReadAFreeBucketInAYear(t *testing.T) {
+	r, bucket, size := bucketRig(t, upkeep.ScrubBudget{})
+	r.budget = upkeep.ScrubBudget{Sample: 0.05, Download: size, Free: func(fsapi.DriveID) bool { return true }}
+	seen := map[string]bool{}
+	for range 12 {
+		scrubAfterRestart(r, bucket, "deep", upkeep.ScrubAuto)
+		if maps.Copy(seen, bucket.read); len(bucket.read) > bucketSegments/10 {
+			t.Errorf("one scrub has read %d of %d objects", len(bucket.read), bucketSegments)
+		}
+		r.clock.Advance(30 * 24 * time.Hour)
+	}
+	if len(seen) != bucketSegments {
+		t.Errorf("a year of scrubs has read %d of %d objects", len(seen), bucketSegments)
 	}
 }
 
