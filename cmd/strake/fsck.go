@@ -28,7 +28,7 @@ type fsckCmd struct {
 }
 
 func (c *fsckCmd) Run(g *globals) error {
-	v := &checkPrinter{g: g, bar: newProgress(g)}
+	v := &checkPrinter{g: g, bar: newProgress(g), restored: c.Rebuild && !c.Deep}
 	defer v.bar.clear()
 	if c.DryRun && (!c.AcceptLoss || c.Rebuild) {
 		return fsapi.Errorf(fsapi.Invalid, "--dry-run is for --accept-loss of a store in a bucket: to try a rebuild, run 'strake meta restore --drive DIR --dry-run'")
@@ -53,6 +53,8 @@ type checkPrinter struct {
 	g    *globals
 	bar  *progress
 	last api.FsckEvent
+	// restored means that the check follows a restore, and reads no content although the user has not asked for a shallow one.
+	restored bool
 }
 
 func (v *checkPrinter) event(e api.FsckEvent) error {
@@ -85,6 +87,9 @@ func (v *checkPrinter) event(e api.FsckEvent) error {
 // that was cut short does not pass.
 func (v *checkPrinter) end(err error) error {
 	v.bar.clear()
+	if err == nil && v.restored && v.last.Clean && !v.g.JSON {
+		fmt.Fprintln(v.g.out.w, "the records were checked, but the files' content was not read: 'strake fsck --online' does that once the server runs")
+	}
 	switch {
 	case err != nil:
 		return err

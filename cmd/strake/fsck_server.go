@@ -29,6 +29,11 @@ func (c *fsckCmd) runOffline(g *globals, v *checkPrinter) error {
 	if err != nil {
 		return err
 	}
+	if (c.Repair || c.AcceptLoss) && !c.DryRun {
+		if err := refuseTakeover(g, cfg, "run 'strake fsck --online --repair' there, or stop it first"); err != nil {
+			return err
+		}
+	}
 	if c.AcceptLoss {
 		err = c.acceptLoss(g, cfg, v, note)
 	} else {

@@ -193,7 +193,12 @@ const namesInQuestion = 20
 
 // restore restores one group, and prints the result.
 func (c *metaRestoreCmd) restore(g *globals, by *restorer, cfg config.Config, from origins) error {
-	v := &checkPrinter{g: g, bar: newProgress(g)}
+	if c.Undo && !c.DryRun {
+		if err := refuseTakeover(g, cfg, "stop it first"); err != nil {
+			return err
+		}
+	}
+	v := &checkPrinter{g: g, bar: newProgress(g), restored: true}
 	defer v.bar.clear()
 	req := recovery.RestoreRequest{
 		At: c.At.Time, Undo: c.Undo, From: from.backups, Drives: from.drives, DryRun: c.DryRun,
@@ -204,8 +209,12 @@ func (c *metaRestoreCmd) restore(g *globals, by *restorer, cfg config.Config, fr
 		req.Confirm = func(p *recovery.Plan) error {
 			v.bar.clear()
 			g.noteAll(p.ContentLines(namesInQuestion))
-			if !askYesNo(g, "Restore all the same?") {
-				return errors.New("nothing was changed: 'strake meta history' shows from when on all content is kept")
+			question, advice := "Restore all the same?", "'strake meta history' shows from when on all content is kept"
+			if p.Gap != "" {
+				question, advice = "Go back to the state before the gap?", "another drive may have the missing part: name all drives with --drive"
+			}
+			if !askYesNo(g, question) {
+				return errors.New("nothing was changed: " + advice)
 			}
 			return nil
 		}

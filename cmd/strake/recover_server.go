@@ -33,7 +33,7 @@ func (c *recoverCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	v := &checkPrinter{g: g, bar: newProgress(g)}
+	v := &checkPrinter{g: g, bar: newProgress(g), restored: true}
 	defer v.bar.clear()
 	r := &restorer{g: g, dryRun: c.DryRun, fresh: c.DryRun}
 	k, err := c.begin(g, cfg, v, r.vet())

@@ -39,8 +39,8 @@ type RestoreRequest struct {
 	WithMoved bool
 	// Ask prompts for the password if one is needed and none is configured; nil: there is no terminal.
 	Ask func() ([]byte, error)
-	// Confirm is asked before a restore that would leave files unreadable (Plan.Gone). Its error ends the restore. If it is nil, the
-	// restore goes on, and its check names those files.
+	// Confirm is asked before a restore that would leave files unreadable (Plan.Gone), or that ends at a gap. Its error ends the
+	// restore. If it is nil, the restore goes on, and reports these as problems.
 	Confirm func(*Plan) error
 	Vet     Vet
 	Voter   Voter           // nil unless the data directory is that of a voter
@@ -112,7 +112,7 @@ func (r *rebuild) restoreAt(ctx context.Context, req RestoreRequest) (out Restor
 	}
 	accepted := consent{gap: true, retained: req.LoseRetained, expired: req.AcceptLoss, acceptLoss: req.AcceptLoss}
 	accepted.ask = func(p *Plan) error {
-		if req.Confirm == nil || p.Gone.Count == 0 {
+		if req.Confirm == nil || p.Gone.Count == 0 && p.gap == nil {
 			return nil
 		}
 		return req.Confirm(p)
@@ -244,6 +244,9 @@ func (r *rebuild) adjustChosen(ctx context.Context, s *staged, req RestoreReques
 		return err
 	}
 	if err := r.lookAround(ctx, s.meta); err != nil {
+		return err
+	}
+	if err := r.noteLocalDrives(ctx, s); err != nil {
 		return err
 	}
 	if err := s.noteMissing(ctx, r.visible); err != nil || !req.DryRun && !s.expired && req.Confirm == nil {
