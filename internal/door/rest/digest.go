@@ -81,19 +81,19 @@ func checkDigests(r *http.Request, wholeFile bool) error {
 	return nil
 }
 
-// verifySmallBody reads ahead in a body that checkDigests has wrapped, so that one of up to smallPutBytes is
-// verified before any of it is written.
-func verifySmallBody(r *http.Request) error {
+// verifySmallBody reads ahead in a body that checkDigests has wrapped. It reports false if that exceeds smallPutBytes,
+// so that its checksum is still unverified.
+func verifySmallBody(r *http.Request) (bool, error) {
 	if _, ok := r.Body.(*verifyingBody); !ok {
-		return nil
+		return true, nil
 	}
 	head, err := io.ReadAll(io.LimitReader(r.Body, smallPutBytes+1))
 	if err != nil {
-		return httpdoor.BodyError(err)
+		return false, httpdoor.BodyError(err)
 	}
 	r.Body = struct {
 		io.Reader
 		io.Closer
 	}{io.MultiReader(bytes.NewReader(head), r.Body), r.Body}
-	return nil
+	return len(head) <= smallPutBytes, nil
 }

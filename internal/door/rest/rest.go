@@ -98,7 +98,6 @@ type Door struct {
 	finds chan struct{} // semaphore for searches
 
 	selections selectionStore
-	unfinished unfinishedPuts
 }
 
 // New returns a Door. Its Handler panics if two endpoints have the same pattern.

@@ -27,18 +27,16 @@ func (d *Door) servePut(w http.ResponseWriter, r *http.Request, q apiv1.PutQuery
 		return fsapi.Errorf(fsapi.Invalid, "%s ends in a slash, as directories do: leave it out to write a file", t.path)
 	}
 	p := &upload{target: t, ctx: r.Context(), r: r, modeParam: q.Mode, mode: d.o.Access.FileMode()}
-	if err := p.prepare(&d.unfinished); err != nil {
+	if err := p.prepare(); err != nil {
 		if p.part != nil && errors.Is(err, fsapi.Range) { // tell the client where to resume
 			w.Header().Set("Content-Range", "bytes */"+strconv.FormatInt(p.old.Size, 10))
 		}
 		return err
 	}
-	succeeded := d.unfinished.begin(p)
 	a, err := p.store()
 	if err != nil {
 		return err
 	}
-	succeeded()
 	w.Header().Set("ETag", httpdoor.ETag(&a))
 	status := http.StatusOK
 	if !p.replaces {
@@ -60,7 +58,8 @@ type upload struct {
 	mode      uint32 // of the new file
 	old       fsapi.Attr
 	replaces  bool
-	mtime     *time.Time // nil: now
+	mtime     *time.Time   // nil: now
+	progress  *partsRecord // to store with the new file; nil unless this is a partial PUT
 }
 
 // smallPutBytes is the size up to which a PUT is one transaction, in bytes.
@@ -68,7 +67,7 @@ const smallPutBytes = 256 << 10
 
 // prepare parses the request, creates missing parents, and checks the preconditions before the body is read. The
 // transaction checks them again.
-func (u *upload) prepare(unfinished *unfinishedPuts) (err error) {
+func (u *upload) prepare() (err error) {
 	if err := refuseEncoded(u.r); err != nil {
 		return err
 	}
@@ -102,10 +101,10 @@ func (u *upload) prepare(unfinished *unfinishedPuts) (err error) {
 	if u.part == nil {
 		return nil
 	}
-	if err := unfinished.refuseResume(u); err != nil {
+	if err := u.part.checkFileSize(u.path, u.old.Size); err != nil {
 		return err
 	}
-	return u.part.checkFileSize(u.path, u.old.Size)
+	return u.checkResume()
 }
 
 // checkExisting looks up the file to replace and checks the preconditions against it.
@@ -314,6 +313,9 @@ func (u *upload) writeAndRename(f vfs.File, tmpPath string) (a fsapi.Attr, err e
 		if err != nil {
 			return fsapi.Attr{}, err
 		}
+	}
+	if err := u.recordProgress(f); err != nil {
+		return fsapi.Attr{}, err
 	}
 	if u.isExclusiveCreate() {
 		if u.mtime != nil {
