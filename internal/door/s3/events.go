@@ -41,6 +41,7 @@ type pathChange struct {
 	dir             fsapi.Ino
 	names           []string
 	removedDirs     int    // number of leading names whose directories were removed since
+	isFormer        bool   // the path is from before a directory above the file was moved
 	dirRemovedBySeq uint64 // if deferred: a feed batch by which dir had been removed
 }
 
@@ -55,17 +56,24 @@ const (
 	maxListenerDeferred = 10_000
 )
 
+// eventsPerCall is how many events eventTranslator.overflow gets at a time.
+const eventsPerCall = 1000
+
 // eventTranslator turns change feed batches into object events for webhooks and listeners. It reads the current state
 // of files, so it skips a write whose object is already gone; the removal event follows.
 //
 // Deleting the last object also removes its directory, often before the translator sees the object's removal. That
 // removal is deferred until the directory's own removal supplies the missing name.
 type eventTranslator struct {
-	door          *Door
-	feed          GroupFeed // that it reads
-	wantsBucket   func(b *bucket) bool
-	limit         int                          // on deferredCount, and on the entries of a moved tree
-	expandTrees   bool                         // emit an event for each file of a moved directory
+	door        *Door
+	feed        GroupFeed // that it reads
+	wantsBucket func(b *bucket) bool
+	limit       int                       // on deferredCount and, without overflow, on the entries of a moved tree
+	overflow    func([]objectEvent) error // takes the first events of a large batch, so that memory stays bounded; may be nil
+
+	found         []objectEvent                // of the current batch
+	seen          map[[3]string]bool           // their names, buckets and keys
+	moves         map[volumeInode][]recentMove // by the moved directory
 	deferred      map[volumeInode][]pathChange // by directory
 	deferredCount int
 	sweptAtSeq    uint64 // the feed's last batch at the previous sweep
@@ -76,17 +84,17 @@ var errBehind = fsapi.Errorf(fsapi.NotExist, "too many files were removed or mov
 
 // translate returns the events of one batch. Call it for every batch in order. After an error, discard the translator;
 // every error except errBehind is transient.
-func (t *eventTranslator) translate(ctx context.Context, seq uint64, changes []fsapi.Change) (list []objectEvent, err error) {
-	seen := map[[3]string]bool{}
+func (t *eventTranslator) translate(ctx context.Context, seq uint64, changes []fsapi.Change) ([]objectEvent, error) {
+	t.found, t.seen = nil, map[[3]string]bool{}
 	for i := range changes {
 		for _, change := range t.affectedPaths(&changes[i]) {
-			found, err := t.eventsOf(ctx, &change)
+			former, err := t.formerPaths(ctx, &change)
 			if err != nil {
 				return nil, err
 			}
-			for _, h := range found {
-				if id := [3]string{h.name, h.bucket.name, h.object.Key}; !seen[id] {
-					seen[id], list = true, append(list, h)
+			for _, change := range append(former, change) {
+				if err := t.addEventsOf(ctx, &change); err != nil {
+					return nil, err
 				}
 			}
 		}
@@ -94,22 +102,38 @@ func (t *eventTranslator) translate(ctx context.Context, seq uint64, changes []f
 	if t.sweepDeferred(ctx, seq); t.deferredCount > t.limit {
 		return nil, errBehind
 	}
-	return list, ctx.Err()
+	t.sweepMoves(seq)
+	return t.found, ctx.Err()
 }
 
-func (t *eventTranslator) eventsOf(ctx context.Context, change *pathChange) (list []objectEvent, err error) {
+// isSettled reports whether no later batch can add events to those translated so far.
+func (t *eventTranslator) isSettled() bool { return t.deferredCount == 0 && len(t.moves) == 0 }
+
+func (t *eventTranslator) addEventsOf(ctx context.Context, change *pathChange) error {
 	h, err := t.resolveEvent(ctx, change)
 	switch {
 	case err != nil:
-		return nil, ifTransient(err)
+		return ifTransient(err)
 	case h.movedDir != nil:
-		w := movedTree{ctx: ctx, keys: t.door.keysOf(h.bucket, t.door.serverCred), kind: change.Kind, left: t.limit, base: h}
-		err = w.walk(change.Ino, h.movedDir)
-		return w.found, err
+		return t.addMovedTree(ctx, change, h)
 	case h.object != nil:
-		list = append(list, h)
+		return t.add(h)
 	}
-	return list, nil
+	return nil
+}
+
+// add adds an event, unless the batch has it already.
+func (t *eventTranslator) add(h objectEvent) error {
+	if id := [3]string{h.name, h.bucket.name, h.object.Key}; !t.seen[id] {
+		t.seen[id], t.found = true, append(t.found, h)
+	}
+	if t.overflow == nil || len(t.found) < eventsPerCall {
+		return nil
+	}
+	full := t.found
+	t.found = nil
+	clear(t.seen)
+	return t.overflow(full)
 }
 
 // ifTransient drops permanent errors. They mean that the file is not an object or is gone, which another event reports.
@@ -122,81 +146,24 @@ func ifTransient(err error) error {
 	return nil
 }
 
-// movedTree collects the events for the objects below a renamed directory.
-type movedTree struct {
-	ctx   context.Context
-	keys  *keyspace.Bucket
-	kind  fsapi.ChangeKind
-	base  objectEvent
-	left  int // entries that may still be read
-	found []objectEvent
-}
-
-func (t *movedTree) walk(dir fsapi.Ino, names []string) error {
-	entries, err := t.readDir(dir)
-	if err != nil {
-		return ifTransient(err)
-	}
-	if t.left < 0 {
-		return errBehind
-	}
-	for _, e := range entries {
-		below := append(slices.Clip(names), e.Name)
-		if e.Type == fsapi.TypeDirectory && e.Name != vfs.VersionsName {
-			err = t.walk(e.Ino, below)
-		} else if e.Type == fsapi.TypeRegular {
-			err = t.add(dir, e.Ino, below)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (t *movedTree) readDir(dir fsapi.Ino) (entries []fsapi.Dirent, err error) {
-	h, err := t.keys.FS.OpenDir(t.ctx, &fsapi.Cred{Door: fsapi.ParseDoor(doorName), NoAtime: true}, dir)
-	if err != nil {
-		return nil, err
-	}
-	defer h.Close()
-	err = h.ReadNames(t.ctx, "", "", func(e fsapi.Dirent, _ []byte) bool {
-		entries = append(entries, e)
-		t.left--
-		return t.left >= 0
-	})
-	return entries, err
-}
-
-func (t *movedTree) add(dir, file fsapi.Ino, names []string) (err error) {
-	h := t.base
-	if t.kind == fsapi.ChangeRemove {
-		h.modeUnknown = true
-	} else {
-		h.dir = dir
-	}
-	if h.name, h.object, err = classifyChange(t.ctx, t.keys, &fsapi.Change{Kind: t.kind, Ino: file}, names); err == nil && h.object != nil {
-		t.found = append(t.found, h)
-	}
-	return ifTransient(err)
-}
-
 // affectedPaths returns the paths that c changes, including deferred removals that it resolves.
 func (t *eventTranslator) affectedPaths(c *fsapi.Change) (list []pathChange) {
 	own := pathChange{Change: *c, dir: c.Dir, names: []string{c.Name}}
 	switch {
 	case c.Type == fsapi.TypeDirectory && c.Kind == fsapi.ChangeRemove:
-		list = t.takeDeferred(volumeInode{c.Volume, c.Ino})
-		for i := range list {
-			list[i].dir, list[i].names = c.Dir, append([]string{c.Name}, list[i].names...)
-			list[i].removedDirs++
+		dir := volumeInode{c.Volume, c.Ino}
+		for _, below := range t.takeDeferred(dir) {
+			below.removedDirs++
+			list = append(list, t.pathsBefore(dir, below)...)
+			below.dir, below.names = c.Dir, append([]string{c.Name}, below.names...)
+			list = append(list, below)
 		}
 		if c.Dir == fsapi.RootIno {
 			list = append(list, own)
 		}
 	case c.Type == fsapi.TypeDirectory && c.Kind == fsapi.ChangeCreate && c.Dir == fsapi.RootIno:
 		list = append(list, own)
-	case c.Kind == fsapi.ChangeRename && (c.Type == fsapi.TypeRegular || c.Type == fsapi.TypeDirectory && t.expandTrees):
+	case c.Kind == fsapi.ChangeRename && (c.Type == fsapi.TypeRegular || c.Type == fsapi.TypeDirectory):
 		from := pathChange{Change: *c, dir: c.FromDir, names: []string{c.From}}
 		from.Kind = fsapi.ChangeRemove
 		if list = append(list, own); !madeByS3(c) { // S3 renames only temporary files and versions
@@ -325,7 +292,8 @@ func classifyChange(ctx context.Context, keys *keyspace.Bucket, c *fsapi.Change,
 		}
 		return markerCreated, o, err
 	}
-	if strings.HasPrefix(names[len(names)-1], fsapi.TempPrefix) { // an unfinished upload of another door
+	isTemp := func(name string) bool { return strings.HasPrefix(name, fsapi.TempPrefix) }
+	if isTemp(names[len(names)-1]) || !madeByS3(c) && slices.ContainsFunc(names, isTemp) { // an unfinished upload or copy of another door
 		return "", nil, nil
 	}
 	key, err := keys.KeyOf(ctx, names)

@@ -46,6 +46,38 @@ func (q *request) isPostOf(mediaType string) bool {
 type uploadForm struct {
 	fields map[string]string // by names in lower case
 	file   *multipart.Part
+	rest   *multipart.Reader // the fields after the file
+	end    error             // once the file has been read: io.EOF, or why the upload fails
+}
+
+// Read reads the file. It fails at the end if a later field asks for a protection or a check, which comes too late to be
+// signed and applied. Other late fields, such as a submit button, are ignored as by AWS.
+func (f *uploadForm) Read(p []byte) (int, error) {
+	if f.end != nil {
+		return 0, f.end
+	}
+	n, err := f.file.Read(p)
+	if !errors.Is(err, io.EOF) {
+		return n, err
+	}
+	f.end = io.EOF
+	for range maxFields {
+		field, err := f.rest.NextPart()
+		if err != nil { // the file is complete all the same
+			break
+		}
+		if name := strings.ToLower(field.FormName()); isSafeguardField(name) {
+			f.end = apiErrorf("InvalidArgument", "The field %q follows the file, so it cannot be applied. Put the file last in the form.", name)
+			break
+		}
+	}
+	return n, f.end
+}
+
+// isSafeguardField reports whether a form field, named in lower case, locks, verifies or encrypts the object, or is a condition.
+func isSafeguardField(name string) bool {
+	return slices.ContainsFunc([]string{"x-amz-object-lock-", "x-amz-checksum-", "content-md5", "x-amz-server-side-encryption", "if-match", "if-none-match"},
+		func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 }
 
 func (q *request) readForm() (*uploadForm, error) {
@@ -73,7 +105,7 @@ func (q *request) readForm() (*uploadForm, error) {
 		}
 		name := strings.ToLower(p.FormName())
 		if name == "file" {
-			f.file = p
+			f.file, f.rest = p, in
 			return f, nil
 		}
 		b, err := io.ReadAll(io.LimitReader(p, left+1))
@@ -279,9 +311,9 @@ func (q *request) storeForm(f *uploadForm, minSize, maxSize int64) error {
 	}
 	r := *q.r
 	r.Header, r.ContentLength = h, -1
-	r.Body = io.NopCloser(f.file)
+	r.Body = io.NopCloser(f)
 	if maxSize >= 0 {
-		r.Body = io.NopCloser(&sizeLimitReader{f.file, maxSize})
+		r.Body = io.NopCloser(&sizeLimitReader{f, maxSize})
 	}
 	q.r = &r
 	if err := checkExpectedOwner(q, q.bucket, "X-Amz-Expected-Bucket-Owner"); err != nil {

@@ -184,7 +184,7 @@ func (l *listener) checkFeedCoverage() (err error) {
 func (l *listener) followFeed(ctx context.Context, feed GroupFeed, from uint64, batches chan<- []objectEvent) error {
 	name := l.q.bucketName
 	t := &eventTranslator{
-		door: l.q.Door, feed: feed, limit: maxListenerDeferred, expandTrees: true,
+		door: l.q.Door, feed: feed, limit: maxListenerDeferred,
 		wantsBucket: func(b *bucket) bool { return name == "" || b.name == name },
 	}
 	return feed.Follow(ctx, from, func(seq uint64, changes []fsapi.Change) error {

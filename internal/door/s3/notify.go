@@ -143,20 +143,25 @@ func (n *notifier) followFeed(ctx context.Context) (err error) {
 		}
 		n.nextSeq = max(n.nextSeq, 1) // a new group may have got events before it was noticed
 	}
+	send := func(list []objectEvent) error {
+		if events := n.matchingRecords(list); len(events) > 0 {
+			return n.deliver(ctx, events)
+		}
+		return nil
+	}
 	t := &eventTranslator{
-		door: n.door, feed: n.feed, limit: maxWebhookDeferred, wantsBucket: func(b *bucket) bool { return len(b.settings.Webhooks) > 0 },
+		door: n.door, feed: n.feed, limit: maxWebhookDeferred, overflow: send,
+		wantsBucket: func(b *bucket) bool { return len(b.settings.Webhooks) > 0 },
 	}
 	return n.feed.Follow(ctx, n.nextSeq, func(seq uint64, changes []fsapi.Change) error {
 		list, err := t.translate(ctx, seq, changes)
 		if err != nil {
 			return err
 		}
-		if events := n.matchingRecords(list); len(events) > 0 {
-			if err := n.deliver(ctx, events); err != nil {
-				return err
-			}
+		if err := send(list); err != nil {
+			return err
 		}
-		if t.deferredCount > 0 { // deferred removals must be read again after an error or restart
+		if !t.isSettled() { // this batch must be read again after an error or restart
 			return nil
 		}
 		n.nextSeq = seq + 1

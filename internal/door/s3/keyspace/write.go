@@ -91,7 +91,7 @@ func (b *Bucket) keyOps(t *Target, v *NewVersion, ifUnmodified bool) []vfs.Op {
 			ifUnmodified = true // a version that arrives meanwhile must not be overwritten
 		}
 	} else {
-		ops = append(ops, b.vacantFolderOps(t, ifUnmodified)...)
+		ops = append(ops, b.folderGuardOps(t, ifUnmodified)...)
 	}
 	return append(ops, b.contentOps(t, old, v, ifUnmodified)...)
 }
@@ -139,7 +139,7 @@ func (b *Bucket) PutFolder(
 		return fsapi.Attr{}, err
 	}
 	dir := b.dirPath(&t.Location)
-	ops := slices.Concat(t.mkdirOps, []vfs.Op{{Kind: vfs.OpMkdir, Path: dir, Parents: true}}, b.vacantFolderOps(t, ifUnmodified),
+	ops := slices.Concat(t.mkdirOps, []vfs.Op{{Kind: vfs.OpMkdir, Path: dir, Parents: true}}, b.folderGuardOps(t, ifUnmodified),
 		[]vfs.Op{recordOp(dir, text)})
 	attrs, err := dirSync.Batch(ctx, b.FS, b.UserCred, ops)
 	if err != nil {
@@ -148,14 +148,14 @@ func (b *Bucket) PutFolder(
 	return attrs[len(attrs)-1], nil
 }
 
-// vacantFolderOps makes a conditional write of a folder key that had no object fail if it has one now. That object may
+// folderGuardOps makes a conditional write of a folder key fail if its object has come or gone since. That object may
 // be a record on the directory, which only a version operation sees. Its id is not stored, but must not be the null
 // version, which would be dropped from history.
-func (b *Bucket) vacantFolderOps(t *Target, ifUnmodified bool) []vfs.Op {
-	if !ifUnmodified || !t.IsFolder() || t.Current != nil {
+func (b *Bucket) folderGuardOps(t *Target, ifUnmodified bool) []vfs.Op {
+	if !ifUnmodified || !t.IsFolder() || t.Current != nil && !t.CurrentIsFolder() {
 		return nil
 	}
-	return []vfs.Op{{Kind: vfs.OpPutVersion, To: b.filePath(&t.Location), Target: "folder", IfAbsent: true}}
+	return []vfs.Op{withPrecondition(vfs.Op{Kind: vfs.OpPutVersion, To: b.filePath(&t.Location), Target: "folder"}, t.Current, true)}
 }
 
 // PutDeleteMarker makes a delete marker with the Record and Mtime of v the newest version of t.
