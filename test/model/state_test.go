@@ -40,9 +40,8 @@ type file struct {
 type writer int
 
 const (
-	unknownWriter writer = iota // it was copied or restored, or written outside versioning: either is right
+	unknownWriter writer = iota // a mount, a copy or a restore, or outside versioning: either is right
 	requestWriter               // S3, or in a bucket with versioning WebDAV, REST or a command
-	mountWriter
 )
 
 // noncurrent is an old version.
@@ -154,20 +153,17 @@ func isMount(door string) bool {
 }
 
 // supersede keeps the content of a path as a noncurrent version, before a door replaces, renames or
-// deletes it. A mount does not keep what a mount wrote.
+// deletes it. A mount need not keep what a mount wrote: that may be a temporary file, or a part of the same save.
 func (t tree) supersede(door, p string, optional bool) {
-	if f := t.files[p]; f != nil && t.versioned(p) && (!isMount(door) || f.writer != mountWriter) {
-		t.versions[p] = append(t.versions[p], noncurrent{f.data, optional || isMount(door) && f.writer == unknownWriter})
+	if f := t.files[p]; f != nil && t.versioned(p) {
+		t.versions[p] = append(t.versions[p], noncurrent{f.data, optional || isMount(door) && f.writer != requestWriter})
 	}
 }
 
 // writerAt is the writer of a file that a door has written at a path.
 func (t tree) writerAt(door, p string) writer {
-	switch {
-	case door == "s3" || t.versioned(p) && !isMount(door):
+	if door == "s3" || t.versioned(p) && !isMount(door) {
 		return requestWriter
-	case t.versioned(p):
-		return mountWriter
 	}
 	return unknownWriter
 }

@@ -216,14 +216,14 @@ func TestMountsKeepVersions(t *testing.T) {
 	}
 	must(t, r.mount.write("edited", "one", vfs.OpenTrunc))
 	must(t, r.mount.write("edited", "two", vfs.OpenTrunc))
-	r.has("edited", "two s3")
+	r.has("edited", "two one s3")
 	must(t, r.mount.remove("removed"))
 	r.has("removed", "- s3")
 	for _, body := range []string{"one", "two"} {
 		must(t, r.mount.write("swap", body, 0))
 		must(t, r.mount.rename("swap", "replaced"))
 	}
-	r.has("replaced", "two s3")
+	r.has("replaced", "two one s3")
 	r.has("swap", "")
 
 	_, err := r.local.Link(t.Context(), r.mount.c, r.mount.ino("linked"), fsapi.RootIno, "outside")
@@ -237,7 +237,7 @@ func TestMountsKeepVersions(t *testing.T) {
 	must(t, r.web.put("web", "web"))
 	must(t, r.local.Removexattr(t.Context(), r.mount.c, r.mount.ino("web"), vfs.ObjectXattr))
 	must(t, r.mount.remove("web"))
-	r.has("web", "- web")
+	r.has("web", "- web web") // the upload, and the same content without its record
 }
 
 func TestHistoryIsReadOnly(t *testing.T) {

@@ -31,7 +31,7 @@ type dirHandle struct {
 	fs          *FS
 	n           *node
 	noAtime     bool // reading does not change the access time
-	hideHistory bool // omit the version history of S3 buckets
+	hideHistory bool // omit the version history and the multipart uploads of S3 buckets
 	closed      atomic.Bool
 
 	mu          sync.Mutex
@@ -72,6 +72,9 @@ func (fs *FS) OpenDir(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (vfs.Di
 func (h *dirHandle) isHidden(ctx context.Context, e *fsapi.Dirent) (bool, error) {
 	if virtual := h.n.ino == fsapi.RootIno && e.Name == vfs.VirtualName; virtual || !h.hideHistory {
 		return virtual, nil
+	}
+	if isUploadsEntry(e) {
+		return true, nil
 	}
 	return h.fs.inherited.isHistoryEntry(ctx, h.n, e)
 }

@@ -57,6 +57,7 @@ func (fs *FS) openLocked(c *fsapi.Cred, n *node, flags vfs.OpenFlags) *file {
 	n.opens++
 	if flags&vfs.OpenWrite != 0 {
 		n.writers++
+		n.midSave.Store(false)
 	}
 	n.pin()
 	f := &file{fs: fs, n: n, cred: *c, flags: flags}
@@ -404,7 +405,7 @@ func (fs *FS) tryTruncate(ctx context.Context, c *fsapi.Cred, n *node, g *versio
 		}
 	}
 	if touchTimes || size != n.attr().Size {
-		if err := g.check(ctx, fs, c, n); err != nil {
+		if err := g.checkTruncate(ctx, fs, c, n, size); err != nil {
 			return err
 		}
 	}

@@ -79,6 +79,7 @@ type node struct {
 	// versionSeq counts the puts, renames and restores that have made the file a new S3 version (see versionGuard). It
 	// changes under io and ns.
 	versionSeq atomic.Uint64
+	midSave    atomic.Bool // a mount has begun a save, and preserved the previous one (see versionsave.go)
 
 	claims     atomic.Pointer[claimState] // nil: no client of NFSv4 has used the file; set once, under mu
 	activeUses atomic.Int32               // calls between beginUse and endUse, which prevent a new delegation

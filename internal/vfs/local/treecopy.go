@@ -85,6 +85,9 @@ func (t *treeCopy) skipIfRetained(ctx context.Context, dir fsapi.Ino, name strin
 // populateDir is the first pass. It recursively copies every entry of the snapshot's directory src into the live
 // directory dir.
 func (t *treeCopy) populateDir(ctx context.Context, src, dir fsapi.Ino) error {
+	if err := t.restoreBucketFirst(ctx, src, dir); err != nil {
+		return err
+	}
 	for last := ""; ; {
 		if err := ctx.Err(); err != nil {
 			return fsapi.Wrap(fsapi.Interrupted, err, "copy a tree")

@@ -86,6 +86,9 @@ func (v *versionTx) currentVersion(k objectKey, in *meta.Inode) (current *object
 	if err != nil || folder && !current.Record.IsFolder {
 		return nil, err
 	}
+	if current.Record.IsEditedInPlace() { // its id depends on its content
+		v.txOp.requestQuiesce(in)
+	}
 	current.Record.IsFolder = folder // a file is preserved even if its record claims otherwise
 	if op := v.txOp.op; op.Kind == vfs.OpDeleteVersion {
 		return current, v.history(k).IdentifyBeside(current, op.Target)

@@ -284,6 +284,12 @@ func (v *versionTx) cloneVersion(in, dir *meta.Inode, name string) (bool, error)
 	if err != nil {
 		return false, err
 	}
+	if !rec.HasStamp() && in.Flags&meta.HasRetention == 0 { // a mount wrote it, and its retention has not begun
+		z, err := v.zoneOf(dir)
+		if err := cmp.Or(err, z.scheduleRetention(v.txOp.tx, v.txOp.m.fs.o.Meta, created)); err != nil {
+			return false, err
+		}
+	}
 	rec.Restamp(&in.Attr)
 	rec.ETag = rec.ETagOf(&in.Attr) // a derived ETag depends on the inode number
 	return true, cmp.Or(v.storeRecord(created, &rec), v.txOp.tx.SetInode(created))
@@ -315,25 +321,33 @@ func (v *versionTx) addDeleteMarker(k objectKey, file *meta.Inode) error {
 	return nil // the key has an implicit marker
 }
 
-// assignVersionID records a new version id for the file of k. Unless version is set, a mount may later overwrite the
-// file without preserving it. wasDeleted means that k had no file before.
-func (v *versionTx) assignVersionID(k objectKey, in *meta.Inode, version, wasDeleted bool) error {
+// versionState describes a new current version.
+type versionState struct {
+	uploaded   bool // it is not a save of a mount, so it is always preserved
+	inPlace    bool // it may still be written to (V4)
+	wasDeleted bool // its key had no file before
+}
+
+// assignVersionID records a new version id for the file of k.
+func (v *versionTx) assignVersionID(k objectKey, in *meta.Inode, s versionState) error {
 	rec, err := readObjectRecord(v.txOp.tx, in)
 	if err != nil {
 		return err
 	}
-	name, err := v.supersede(k, wasDeleted)
+	name, err := v.supersede(k, s.wasDeleted)
 	if err != nil {
 		return err
 	}
 	if rec.Stamp < 0 && in.HasContent(^rec.Stamp) { // undo suspendRecord
 		rec.Stamp = ^rec.Stamp
 	}
-	if rec.Restamp(&in.Attr); !version {
+	if rec.Restamp(&in.Attr); !s.uploaded {
 		rec.Stamp = objectmeta.NoContent
 	}
 	rec.CurrentSince = v.txOp.tx.Now().UTC()
-	rec.SetVersion(name)
+	if rec.SetVersion(name); s.inPlace {
+		rec.InPlace = rec.Version
+	}
 	return v.storeRecord(in, &rec)
 }
 
@@ -346,7 +360,7 @@ func (v *versionTx) makeCurrent(k objectKey, in *meta.Inode, wasVersion, replace
 	case k.inTemp && !wasVersion:
 		return v.suspendRecord(k, in)
 	case k.inTemp: // renamed to a temporary name; its old key has preserved it
-		return v.assignVersionID(k, in, false, false)
+		return v.assignVersionID(k, in, versionState{})
 	case v.role == fsapi.RoleMount && !wasVersion:
 		return k.scheduleRetention(v.txOp.tx, v.txOp.m.fs.o.Meta, in)
 	}
@@ -354,7 +368,7 @@ func (v *versionTx) makeCurrent(k objectKey, in *meta.Inode, wasVersion, replace
 		v.newVersions = append(v.newVersions, newVersion{in, k.zone})
 	}
 	v.txOp.m.use(in.Ino).madeCurrent = true
-	return v.assignVersionID(k, in, true, !replaced)
+	return v.assignVersionID(k, in, versionState{uploaded: true, wasDeleted: !replaced})
 }
 
 // suspendRecord inverts the stamp of a clone that has got a temporary name. With the valid record of its source, it would
@@ -387,39 +401,6 @@ func (v *versionTx) applyDefaultRetention() error {
 	return nil
 }
 
-// beforeWrite preserves the current version before its file is modified in place.
-func (v *versionTx) beforeWrite(dir *meta.Inode, name string, in *meta.Inode) error {
-	k, err := v.keyOf(dir, name)
-	if err != nil {
-		return err
-	}
-	if is, err := k.isVersion(v.txOp.tx, in, v.role); err != nil || !is {
-		return err
-	}
-	if err := v.txOp.tx.CheckMutable(in); err != nil {
-		return err
-	}
-	if err := v.cloneToHistory(k, in); err != nil {
-		return err
-	}
-	if err := k.scheduleRetention(v.txOp.tx, v.txOp.m.fs.o.Meta, in); err != nil {
-		return err
-	}
-	return v.assignVersionID(k, in, v.role != fsapi.RoleMount, false)
-}
-
-// beforeWriteByLink calls beforeWrite for the primary name of a file that is modified through another hard link.
-func (v *versionTx) beforeWriteByLink(dir *meta.Inode, name string, in *meta.Inode) error {
-	if in.Nlink < 2 || in.Type != fsapi.TypeRegular || in.Parent == dir.Ino && in.Name == name {
-		return nil
-	}
-	primary, err := v.txOp.loadInode(in.Parent)
-	if err != nil {
-		return err
-	}
-	return v.beforeWrite(primary, in.Name, in)
-}
-
 // remove unlinks a name, preserving its version and adding a delete marker where the rules require.
 func (v *versionTx) remove(dir *meta.Inode, name string, in *meta.Inode) error {
 	k, err := v.keyOf(dir, name)
@@ -443,11 +424,16 @@ func (v *versionTx) remove(dir *meta.Inode, name string, in *meta.Inode) error {
 
 // preserveEntry saves the version or history that must outlive a name. moved reports that this has already removed the name.
 func (v *versionTx) preserveEntry(k objectKey, dir *meta.Inode, name string, in *meta.Inode) (moved, version bool, err error) {
-	if in.Type == fsapi.TypeDirectory && k.hasKeys() {
-		moved, err = v.replaceWithTombstone(k.zone, dir, name, in)
+	if in.Type == fsapi.TypeDirectory {
+		if err = v.removeUploads(k.zone, in); err == nil && k.hasKeys() {
+			moved, err = v.replaceWithTombstone(k.zone, dir, name, in)
+		}
 		return moved, false, err
 	}
-	if version, err = k.isVersion(v.txOp.tx, in, v.role); err == nil && version {
+	if version, err = k.isVersion(v.txOp.tx, in, v.role); err == nil && !version {
+		version, err = v.isSavedVersion(k, in, v.txOp.op.Kind == vfs.OpRemove)
+	}
+	if err == nil && version {
 		moved, err = v.moveToHistory(k, dir, name, in)
 	}
 	return moved, version, err
@@ -485,17 +471,37 @@ func (v *versionTx) renameFrom(source objectKey, dir *meta.Inode, name string, i
 	if in.Type == fsapi.TypeDirectory {
 		return v.renameDir(&vacatedPath{parent: &vacatedPath{dir: dir}, name: name, moved: in, zone: source.zone}, target.zone, to, toName, rename)
 	}
+	saved := false
 	version, err := source.isVersion(v.txOp.tx, in, v.role)
-	if err == nil && version {
+	if err == nil && !version {
+		saved, err = v.isSavedVersion(source, in, true)
+	}
+	if err == nil && (version || saved) {
 		err = v.deleteSourceKey(source, in)
 	}
 	if err == nil {
 		_, err = v.takeOverName(to, toName, in.Type, rename)
 	}
+	if err == nil && !version && v.role == fsapi.RoleMount {
+		err = v.identifySave(target, in, saved)
+	}
 	if err != nil {
 		return err
 	}
 	return v.makeCurrent(target, in, version, replaced)
+}
+
+// identifySave gives an id to a save that a mount has renamed to k, unless it has brought one that no history has.
+// preserved means that its old key has kept it.
+func (v *versionTx) identifySave(k objectKey, in *meta.Inode, preserved bool) error {
+	if !k.hasKeys() || in.Type != fsapi.TypeRegular || in.Nlink > 1 { // its other keys must keep their id
+		return nil
+	}
+	rec, err := readObjectRecord(v.txOp.tx, in)
+	if err != nil || !k.keepsSave(&rec) || rec.IsEditedInPlace() && !preserved {
+		return err
+	}
+	return v.assignVersionID(k, in, versionState{uploaded: rec.Describes(&in.Attr), inPlace: true})
 }
 
 // deleteSourceKey preserves the version of a key whose file is renamed away, and adds a delete marker.

@@ -32,6 +32,29 @@ func (t *treeCopy) isHistory(ctx context.Context, dir fsapi.Ino, e *fsapi.Dirent
 	return z.isHistoryEntry(e), err
 }
 
+// restoreBucketFirst restores the settings of a bucket with a default retention before its objects, so that they get it.
+// Other directories get their attributes last.
+func (t *treeCopy) restoreBucketFirst(ctx context.Context, src, dir fsapi.Ino) error {
+	if !t.inPlace {
+		return nil
+	}
+	var then zone
+	err := t.viewSnapshot(ctx, func(tx *meta.Tx) error {
+		in, err := tx.Inode(src)
+		if err == nil {
+			then, err = readBucket(tx, in)
+		}
+		return err
+	})
+	if err != nil || !then.hasDefaultRetention() {
+		return err
+	}
+	if now, err := t.liveZone(ctx, dir); err != nil || now.bucket != nil {
+		return err
+	}
+	return t.copyDirAttrs(ctx, src, dir)
+}
+
 // populateEntry restores or copies one entry of the snapshot, in the first pass.
 func (t *treeCopy) populateEntry(ctx context.Context, dir fsapi.Ino, e *fsapi.Dirent) error {
 	history, err := t.isHistory(ctx, dir, e)

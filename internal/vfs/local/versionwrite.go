@@ -9,9 +9,10 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
-// This file applies the S3 versioning rules (V1 to V3 in versionzone.go) to changes in place: buffered writes,
+// This file applies the S3 versioning rules (V1 to V4 in versionzone.go) to changes in place: buffered writes,
 // attributes and links. "History" is the noncurrent versions of a key.
 
 // isHistoryProtected reports whether V2 and V3 keep a role from adding to the history and changing attributes in it.
@@ -47,40 +48,78 @@ func checkNotHistory(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) error 
 var errUnsavedVersion = errors.New("the current version of the file must be preserved first")
 
 // versionGuard enforces V1 and V2 for a handle, or a call without one, that changes a file's content in place. All its
-// writes form one version, until another caller makes a new version in the same inode. A mount needs no such state: the
-// object record shows whether the file is a version. The zero value has preserved nothing. Safe for concurrent use.
+// writes form one version, until another caller makes a new version in the same inode. A mount spreads one save over
+// several handles and calls, so its state is node.midSave. The zero value has preserved nothing. Safe for concurrent use.
 type versionGuard struct {
 	savedAt atomic.Uint64 // 1 + node.versionSeq when the previous version was preserved, or there was none
 }
 
-// check returns errUnsavedVersion if a write would alter a version. The result stays valid while the caller holds n.io.
+// check returns errUnsavedVersion if a write would alter a version, and refuses one into an SSE-C object. The result
+// stays valid while the caller holds n.io.
 func (g *versionGuard) check(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) error {
+	if !g.hasBegun(c, n) {
+		if err := checkNotEncrypted(ctx, fs, c, n); err != nil {
+			return err
+		}
+	}
+	return g.checkVersion(ctx, fs, c, n)
+}
+
+// checkTruncate is check for a truncation. One to zero replaces the whole content, whatever that is.
+func (g *versionGuard) checkTruncate(ctx context.Context, fs *FS, c *fsapi.Cred, n *node, size int64) error {
+	if size > 0 {
+		return g.check(ctx, fs, c, n)
+	}
+	return g.checkVersion(ctx, fs, c, n)
+}
+
+func (g *versionGuard) checkVersion(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) error {
 	role, seq := c.Door.Role, n.versionSeq.Load()
-	if role == fsapi.RoleVersionOwner || role != fsapi.RoleMount && g.savedAt.Load() > seq {
+	if role == fsapi.RoleVersionOwner || role != fsapi.RoleMount && g.hasBegun(c, n) {
 		return checkNotHistory(ctx, fs, c, n)
 	}
 	z, err := fs.inherited.zoneAt(ctx, n)
 	if err != nil || z.inHistory {
 		return cmp.Or(err, errHistoryReadOnly())
 	}
-	if is, err := fs.inherited.isVersion(ctx, z, n, role); err != nil || is {
+	midSave := role == fsapi.RoleMount && (g.hasBegun(c, n) || c.Call.Write.IsReplay())
+	if needs, err := fs.inherited.needsNewVersion(ctx, z, n, role, midSave); err != nil || needs {
 		return cmp.Or(err, errUnsavedVersion)
 	}
-	g.savedAt.Store(seq + 1)
+	g.markPreserved(c, n, seq)
 	return nil
 }
 
-// preserve saves the current version of n in history. The caller must hold no lock.
+// hasBegun reports whether c has already begun the present version of n.
+func (g *versionGuard) hasBegun(c *fsapi.Cred, n *node) bool {
+	if c.Door.Role == fsapi.RoleMount {
+		return n.midSave.Load()
+	}
+	return g.savedAt.Load() > n.versionSeq.Load()
+}
+
+func (g *versionGuard) markPreserved(c *fsapi.Cred, n *node, seq uint64) {
+	g.savedAt.Store(seq + 1)
+	n.midSave.Store(c.Door.Role == fsapi.RoleMount)
+}
+
+// preserve saves the current version of n in history, and begins a new one. The caller must hold no lock.
 func (g *versionGuard) preserve(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) error {
 	cred := *c
 	cred.Call = fsapi.Call{Session: c.Call.Session, Write: c.Call.Write} // the caller's own call must not be recorded as executed yet
 	var seq uint64
-	err := fs.mutateInode(ctx, &cred, n, func(x *txOp, in *meta.Inode) error {
-		seq = n.versionSeq.Load()
-		return x.versions.beforeOverwrite(primaryName(in), in)
-	})
+	begin := func(saves savePolicy) error {
+		return fs.mutateInode(ctx, &cred, n, func(x *txOp, in *meta.Inode) error {
+			seq = n.versionSeq.Load()
+			return x.versions.beginVersion(primaryName(in), in, saves)
+		})
+	}
+	err := begin(preserveSave)
+	if c.Door.Role == fsapi.RoleMount && (isOutOfSpace(err) || fsapi.KindOf(err) == fsapi.FileTooBig) {
+		err = begin(overwriteSave) // a database or a disk image must stay writable
+	}
 	if err == nil {
-		g.savedAt.Store(seq + 1)
+		g.markPreserved(c, n, seq)
 	}
 	return err
 }
@@ -90,7 +129,12 @@ func (g *versionGuard) preserve(ctx context.Context, fs *FS, c *fsapi.Cred, n *n
 func preserveBeforeSetattr(ctx context.Context, fs *FS, c *fsapi.Cred, n *node, g *versionGuard, s *vfs.SetAttr) error {
 	switch {
 	case s.Size != nil && *s.Size != n.attr().Size:
-		return fs.retryWrite(ctx, c, n, g, func(ctx context.Context) error { return g.check(ctx, fs, c, n) })
+		n.mu.RLock()
+		if *s.Size == 0 || n.writers == 1 { // the call itself counts as a writer
+			n.midSave.Store(false)
+		}
+		n.mu.RUnlock()
+		return fs.retryWrite(ctx, c, n, g, func(ctx context.Context) error { return g.checkTruncate(ctx, fs, c, n, *s.Size) })
 	case setsMoreThanAtime(s):
 		return checkNotHistory(ctx, fs, c, n)
 	}
@@ -136,26 +180,90 @@ func (v *versionTx) checkNotHistory(at linkName) error {
 	return err
 }
 
-// scheduleRetention queues a new entry for the default retention of its bucket. S3 applies that itself, and so does
-// makeCurrent for a file that is created with its content.
+// scheduleRetention queues a new entry for the default retention of its bucket. S3 applies that itself to a new object,
+// and so does makeCurrent for a file that is created with its content.
 func (v *versionTx) scheduleRetention(dir *meta.Inode, name string, in *meta.Inode) error {
-	if v.role == fsapi.RoleVersionOwner || v.txOp.op.Kind == vfs.OpPut {
+	if v.txOp.op.Kind == vfs.OpPut || in.Type != fsapi.TypeRegular {
 		return nil
 	}
 	z, err := v.zoneOf(dir)
-	return cmp.Or(err, z.child(name).scheduleRetention(v.txOp.tx, v.txOp.m.fs.o.Meta, in))
+	if err != nil || v.role == fsapi.RoleVersionOwner && !z.inHistory { // a restore adds history in that role
+		return err
+	}
+	return z.child(name).scheduleRetention(v.txOp.tx, v.txOp.m.fs.o.Meta, in)
 }
+
+// savePolicy says what a mount's change in place does with content that a mount wrote.
+type savePolicy uint8
+
+const (
+	preserveSave  savePolicy = iota
+	overwriteSave            // it only gets a new id
+	continueSave             // the content stays, and so does the version
+)
 
 // beforeOverwrite saves the current version of a file that is about to change in place (V1).
 func (v *versionTx) beforeOverwrite(at linkName, in *meta.Inode) error {
+	return v.beginVersion(at, in, preserveSave)
+}
+
+// beginVersion preserves a file that is about to change in place under each of its keys, and gives it a new id. at is
+// the name that the caller uses.
+func (v *versionTx) beginVersion(at linkName, in *meta.Inode, saves savePolicy) (err error) {
 	if at.dir == 0 || v.role == fsapi.RoleVersionOwner {
 		return nil
 	}
-	dir, err := v.txOp.loadInode(at.dir)
-	if err != nil {
-		return err
+	names := []linkName{at}
+	if in.Nlink > 1 && in.Type == fsapi.TypeRegular {
+		if names, err = linkNames(v.txOp.tx, in.Ino); err != nil {
+			return err
+		}
 	}
-	return cmp.Or(v.beforeWrite(dir, at.name, in), v.beforeWriteByLink(dir, at.name, in))
+	var next objectKey // all keys share one record, and with it the id
+	for _, at := range names {
+		dir, err := v.txOp.loadInode(at.dir)
+		if err != nil {
+			return err
+		}
+		k, err := v.keyOf(dir, at.name)
+		if err != nil {
+			return err
+		}
+		ends, err := v.endVersion(k, in, saves)
+		if err != nil {
+			return err
+		}
+		if ends && (next.bucket == nil || next.bucket.suspended()) {
+			next = k
+		}
+	}
+	if next.bucket == nil {
+		return nil
+	}
+	return v.assignVersionID(next, in, versionState{uploaded: v.role != fsapi.RoleMount, inPlace: saves != continueSave || v.role == fsapi.RoleMount})
+}
+
+// endVersion preserves the current version of k where the rules require that, and reports whether k needs a new id.
+func (v *versionTx) endVersion(k objectKey, in *meta.Inode, saves savePolicy) (ends bool, err error) {
+	preserve, err := k.isVersion(v.txOp.tx, in, v.role)
+	if err == nil && !preserve {
+		if v.role != fsapi.RoleMount || saves == continueSave {
+			return false, nil
+		}
+		var rec objectmeta.Record
+		if rec, err = readObjectRecord(v.txOp.tx, in); err != nil || !k.keepsSave(&rec) {
+			return false, err
+		}
+		if saves == preserveSave {
+			preserve, err = v.isSavedVersion(k, in, false)
+		}
+	}
+	if err = cmp.Or(err, v.txOp.tx.CheckMutable(in)); err == nil && preserve {
+		if err = v.cloneToHistory(k, in); err == nil {
+			err = k.scheduleRetention(v.txOp.tx, v.txOp.m.fs.o.Meta, in)
+		}
+	}
+	return true, err
 }
 
 // beforeXattr applies the rules to a change of an extended attribute; value is nil for a removal. Changing the object
@@ -163,7 +271,7 @@ func (v *versionTx) beforeOverwrite(at linkName, in *meta.Inode) error {
 func (v *versionTx) beforeXattr(at linkName, in *meta.Inode, name string, value []byte) error {
 	switch m, isDir := v.txOp.m, in.Type == fsapi.TypeDirectory; {
 	case name == vfs.ObjectXattr && !isDir:
-		return v.beforeOverwrite(at, in)
+		return v.beginVersion(at, in, continueSave)
 	case name == vfs.BucketXattr && isDir:
 		z, err := v.zoneOf(in)
 		if err := cmp.Or(err, z.maySetBucket(m.c, v.role, in.Ino, value)); err != nil {

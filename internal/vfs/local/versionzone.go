@@ -18,11 +18,12 @@ import (
 // BucketXattr enables it. In such a bucket these rules hold for every door:
 //
 //   - V1: the transaction that removes, replaces, renames or first modifies a version also preserves it in the history
-//     of its key. For an HTTP request every file is a version. For a mount only files last written by a request are;
-//     the others follow POSIX.
+//     of its key. For an HTTP request every file is a version. For a mount, files last written by a request are,
+//     and most of its own saves (versionsave.go).
 //   - V2: only S3 changes history. Other doors can look up VersionsName, but do not list it.
 //   - V3: history stays at its key. A removed or renamed directory leaves a "deleted directory" with the history, which
 //     only S3 sees. A new directory of the same name inherits it.
+//   - V4: a version id never stands for two contents. The id of a file that is written in place changes with each write.
 //
 // Operations outside such buckets only check a cached zone.
 
@@ -102,24 +103,36 @@ func (z zone) isHistoryEntry(e *fsapi.Dirent) bool {
 
 // defaultRetention returns the retention for a file of z that is written at now.
 func (z zone) defaultRetention(now time.Time) policy.Retention {
-	if !z.hasDefaultRetention() {
+	if !z.locksVersions() {
 		return policy.Retention{}
 	}
 	l := &z.bucket.Lock
 	return policy.Retention{Mode: policy.RetentionMode(strings.ToLower(l.Mode)), Period: now.AddDate(l.Years, 0, l.Days).Sub(now), Grace: policy.DefaultGrace}
 }
 
-func (z zone) hasDefaultRetention() bool { return z.hasKeys() && !z.inTemp && z.bucket.Lock.Mode != "" }
+// locksVersions reports whether the files of z are versions, current or not, in a bucket with a default retention.
+func (z zone) locksVersions() bool {
+	return z.bucket != nil && !z.inUpload && !z.inTemp && z.bucket.Lock.Mode != ""
+}
 
-// scheduleRetention starts the default retention of a file once it has not been written for a grace period.
+func (z zone) hasDefaultRetention() bool { return z.hasKeys() && z.locksVersions() }
+
+// scheduleRetention starts the default retention of a file once it has not been written for a grace period. That
+// also happens if it becomes noncurrent meanwhile.
 func (z zone) scheduleRetention(tx *meta.Tx, store *meta.Store, in *meta.Inode) error {
-	if !z.hasDefaultRetention() || in.Type != fsapi.TypeRegular {
+	if !z.locksVersions() || in.Type != fsapi.TypeRegular {
 		return nil
+	}
+	if z.inHistory {
+		if rec, err := readObjectRecord(tx, in); err != nil || rec.IsDeleteMarker {
+			return err
+		}
 	}
 	return tx.AddAutoCommit(meta.AutoCommit{Ino: in.Ino, Due: store.Ages().Trusted.Add(policy.DefaultGrace)})
 }
 
-// isVersion reports whether a caller with role r must preserve a file of z before replacing it (V1).
+// isVersion reports whether a caller with role r must preserve a file of z before replacing it (V1). It leaves
+// what a mount wrote to versionTx.isSavedVersion.
 func (z zone) isVersion(tx *meta.Tx, in *meta.Inode, r fsapi.Role) (bool, error) {
 	if !z.hasKeys() || in.Type != fsapi.TypeRegular {
 		return false, nil
@@ -219,24 +232,6 @@ func (i *inheritance) zoneAt(ctx context.Context, n *node) (zone, error) {
 		n.zone.Store(z)
 	}
 	return z.child(name), nil
-}
-
-// isVersion is zone.isVersion of a node.
-func (i *inheritance) isVersion(ctx context.Context, z zone, n *node, r fsapi.Role) (is bool, err error) {
-	if !z.hasKeys() || r == fsapi.RoleMount && n.flags()&meta.HasXattr == 0 {
-		return false, nil
-	}
-	err = i.view(ctx, func(tx *meta.Tx) error {
-		in, err := n.loadStored(tx)
-		if err == nil {
-			is, err = z.isVersion(tx, in, r)
-		}
-		return err
-	})
-	if fsapi.KindOf(err) == fsapi.Stale { // removed meanwhile
-		return false, nil
-	}
-	return is, err
 }
 
 // isDeletedDir reports whether an entry of d is a deleted directory that c must not see (V3).

@@ -14,6 +14,7 @@
 // # Versions
 //
 // The current version of a key is the file at its path. Its id is in its record; without one it is "null".
+// If the version began with a write in place, the id is derived from the record and the content version.
 // The noncurrent versions of the key NAME are the files in .s3~versions/NAME next to it.
 //
 // The name of a noncurrent version begins with 16 hexadecimal digits that sort the newest first. They are

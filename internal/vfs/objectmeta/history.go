@@ -240,7 +240,7 @@ func (h *History) IdentifyBeside(v *Version, id string) error {
 // Identify gives the current version v an ID that no other version has, and a Name that sorts before theirs. It reads
 // one name, unless v is the null version or a mount or an earlier release put the file there.
 func (h *History) Identify(v *Version) error {
-	a, id := &v.Attr, VersionID(v.Record.Version)
+	a, id := &v.Attr, VersionID(v.Record.VersionOf(&v.Attr))
 	name := id // used if it sorts first
 	if isImported(v.Record.Version) {
 		name = v.Record.Version

@@ -171,7 +171,7 @@ func planPromotion(victim, current, next *Version) []Edit {
 
 // pinID stores the id of v in its record, where a current version has it, unless it is there already.
 func pinID(v *Version) []Edit {
-	if VersionID(v.Record.Version) == v.ID {
+	if VersionID(v.Record.VersionOf(&v.Attr)) == v.ID {
 		return nil
 	}
 	pinned := *v

@@ -39,6 +39,7 @@ type Record struct {
 	Parts          []Part            `json:"parts,omitempty"`
 	UploadID       string            `json:"upload,omitempty"`      // of the multipart upload that created the object
 	Version        string            `json:"version,omitempty"`     // see SetVersion
+	InPlace        string            `json:"in_place,omitempty"`    // equals Version if that began with a write in place: see VersionOf
 	OriginHash     string            `json:"origin,omitempty"`      // hash of an imported version's source
 	OriginTagsHash string            `json:"origin_tags,omitempty"` // hash of the tags that it was imported with
 	CurrentSince   time.Time         `json:"arrived,omitzero"`      // when another door made the file the current version
@@ -126,9 +127,21 @@ func (r *Record) StorageClass() string { return cmp.Or(r.Class, "STANDARD") }
 
 // SetVersion records the name or id of a version. The null version has neither in its record.
 func (r *Record) SetVersion(name string) {
-	if r.Version = name; VersionID(name) == NullVersion {
+	if r.Version, r.InPlace = name, ""; VersionID(name) == NullVersion {
 		r.Version = ""
 	}
+}
+
+// IsEditedInPlace reports whether the version began with a write in place, so that more writes may follow.
+func (r *Record) IsEditedInPlace() bool { return r.InPlace != "" && r.InPlace == r.Version }
+
+// VersionOf returns the name or id that the record gives to the file's present content. While a file is edited in
+// place, each state has another, so that an id never stands for two contents.
+func (r *Record) VersionOf(a *fsapi.Attr) string {
+	if !r.IsEditedInPlace() || !isNativeID(r.Version) {
+		return r.Version
+	}
+	return derivedID(r.Version, fmt.Sprint(r.Version, " ", a.Size, " ", uint64(a.ContentVersion())))
 }
 
 // HasStamp reports whether the record was made for some content, which may have changed since.

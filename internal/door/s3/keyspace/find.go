@@ -89,7 +89,7 @@ func (b *Bucket) findIn(ctx context.Context, dir fsapi.Attr, p Location) (o *Obj
 	case err == nil:
 		err = b.loadRecord(ctx, o, prefetched)
 	}
-	if o.ID = objectmeta.VersionID(o.Record.Version); err == nil && b.Versioned {
+	if o.ID = objectmeta.VersionID(o.Record.VersionOf(&o.Attr)); err == nil && b.Versioned {
 		err = b.resolveVersionID(ctx, o)
 	}
 	if err != nil {
@@ -165,7 +165,7 @@ func (b *Bucket) withHistory(ctx context.Context, p *Location, fn func(*objectme
 // resolveVersionID sets the ID and Name of a current version. It returns fsapi.Stale if that has been replaced.
 func (b *Bucket) resolveVersionID(ctx context.Context, o *Object) error {
 	err := b.withHistory(ctx, &o.Location, func(h *objectmeta.History) error { return h.IdentifyBeside(&o.Version, b.soughtID) })
-	if err != nil || o.ID == objectmeta.VersionID(o.Record.Version) {
+	if err != nil || o.ID == objectmeta.VersionID(o.Record.VersionOf(&o.Attr)) {
 		return err
 	}
 	a, err := b.FS.Lookup(ctx, b.ServerCred, o.dir, o.file) // the noncurrent version with its id may be its own clone

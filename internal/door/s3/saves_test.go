@@ -1,0 +1,366 @@
+package s3
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"mime/multipart"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/local"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
+)
+
+// These tests follow versions, retention and events through changes that other doors make.
+
+func TestEachSaveOnAMountIsAVersion(t *testing.T) {
+	r := newVolumeRig(t)
+	ctx, m := t.Context(), r.mount
+	must(t, m.write("k", "created", 0))
+	_, err := r.local.Link(ctx, m.c, m.ino("k"), fsapi.RootIno, "outside")
+	must(t, err)
+	for _, save := range []func() error{
+		func() error { return m.write("k", "truncated", vfs.OpenTrunc) },
+		func() error { return m.write("k", "T", 0) },
+		func() error { return m.write("k", "+", vfs.OpenAppend) },
+		func() error { return m.write("../outside", "L", 0) },
+		func() error { // as NFS does
+			_, err := r.local.Setattr(ctx, m.c, m.ino("k"), vfs.SetAttr{Size: new(int64(0))})
+			must(t, err)
+			return m.write("k", "nfs", 0)
+		},
+		func() error { must(t, m.write("temp", "renamed", 0)); return m.rename("temp", "k") },
+		func() error { // as vim does
+			must(t, m.rename("k", "backup"))
+			must(t, m.write("k", "vim", 0))
+			return m.remove("backup")
+		},
+		func() error { return m.remove("k") },
+	} {
+		before := r.history("k")
+		must(t, save())
+		if after := r.history("k"); len(after) <= len(before) || !slices.Equal(after[len(after)-len(before):], before) {
+			t.Fatalf("a save made %v of %v", after, before)
+		}
+	}
+	r.has("k", "- vim - renamed nfs Lruncated+ Truncated+ Truncated truncated created")
+	r.has("temp", "")
+	r.has("backup", "")
+}
+
+func TestVersionIDOfAnOpenFile(t *testing.T) {
+	for _, name := range []string{"web", "mount"} {
+		r := newVolumeRig(t)
+		d := map[string]otherDoor{"web": r.web, "mount": r.mount}[name]
+		r.put("k", "one")
+		r.put("k", "two")
+		f, err := r.local.Open(t.Context(), d.c, d.ino("k"), vfs.OpenWrite)
+		must(t, err)
+		_, err = f.WriteAt(t.Context(), []byte("T"), 0)
+		must(t, err)
+		half := r.history("k")
+		r.deleteVersion("k", half[2].ID) // which stores the ids that depend on it
+		_, err = f.WriteAt(t.Context(), []byte("WO"), 1)
+		must(t, err)
+		must(t, f.Close())
+		_, err = r.GetObject(t.Context(), &s3.GetObjectInput{Bucket: box(), Key: aws.String("k"), VersionId: &half[0].ID})
+		refused(t, err, "NoSuchVersion")
+
+		saved := r.history("k")
+		r.put("k", "later")
+		r.deleteVersion("k", r.history("k")[0].ID)
+		if got := r.history("k"); !slices.Equal(got, saved) || got[0].Body != "TWO" {
+			t.Errorf("%s: a version that is current again made %v of %v", name, got, saved)
+		}
+	}
+}
+
+func TestEveryLinkKeepsItsVersion(t *testing.T) {
+	r := newVolumeRig(t)
+	must(t, r.mount.write("../first", "one", 0))
+	for _, key := range []string{"a", "b"} {
+		must(t, r.mount.batch(vfs.Op{Kind: vfs.OpLink, Path: "/first", To: inBox(key)}))
+	}
+	must(t, r.mount.write("../first", "two", 0))
+	must(t, r.web.write("b", "web", 0))
+	r.has("a", "web two one")
+	r.has("b", "web two one")
+}
+
+func TestConstantSavesAreThrottled(t *testing.T) {
+	r := newVolumeRig(t)
+	for range 50 {
+		must(t, r.mount.write("log", "x", vfs.OpenAppend))
+	}
+	if n := len(r.mount.list(vfs.VersionsName + "/log")); n < 30 || n > 35 { // and one for each minute
+		t.Errorf("50 saves left %d old versions", n)
+	}
+}
+
+func TestSaveAtFullQuota(t *testing.T) {
+	r := newVolumeRig(t)
+	must(t, r.mount.put("../db", strings.Repeat("x", 600_000)))
+	must(t, r.mount.rename("../db", "db"))
+	must(t, r.local.SetQuota(t.Context(), fsapi.Root, r.mount.ino(""), local.Quota{Bytes: 1_000_000}))
+	before := r.history("db")[0]
+	must(t, r.mount.write("db", "y", 0))
+	if after := r.history("db"); len(after) != 1 || after[0].ID == before.ID {
+		t.Errorf("%d versions, and the id %s has become %s", len(after), before.ID, after[0].ID)
+	}
+}
+
+// wantsRetention requires that the files of all versions of a key but its markers are retained, or queued for that.
+func (r *volumeRig) wantsRetention(key string, versions int) {
+	r.t.Helper()
+	var queued []meta.AutoCommit
+	must(r.t, r.meta.View(r.t.Context(), r.volume, func(tx *meta.Tx) (err error) {
+		queued, err = tx.DueAutoCommits(time.Time{}, time.Now().Add(time.Hour), 100)
+		return err
+	}))
+	files, history := []string{key}, vfs.VersionsName+"/"+key
+	for _, name := range r.mount.list(history) {
+		files = append(files, history+"/"+name)
+	}
+	for _, name := range files {
+		ino := r.mount.ino(name)
+		record, err := r.local.Getxattr(r.t.Context(), fsapi.Root, ino, vfs.ObjectXattr)
+		must(r.t, err)
+		held, err := r.local.Retention(r.t.Context(), ino)
+		must(r.t, err)
+		protected := held.Mode != "" || slices.ContainsFunc(queued, func(a meta.AutoCommit) bool { return a.Ino == ino })
+		if marker := objectmeta.Parse(record).IsDeleteMarker; protected == marker {
+			r.t.Errorf("%s is a marker: %v, and gets retention: %v", name, marker, protected)
+		} else if !marker {
+			versions--
+		}
+	}
+	if versions != 0 {
+		r.t.Errorf("%s lacks %d versions", key, versions)
+	}
+}
+
+func (r *volumeRig) lockByDefault() {
+	r.t.Helper()
+	_, err := r.PutObjectLockConfiguration(r.t.Context(), &s3.PutObjectLockConfigurationInput{Bucket: box(), ObjectLockConfiguration: &types.ObjectLockConfiguration{
+		ObjectLockEnabled: types.ObjectLockEnabledEnabled,
+		Rule:              &types.ObjectLockRule{DefaultRetention: &types.DefaultRetention{Mode: types.ObjectLockRetentionModeGovernance, Days: aws.Int32(1)}},
+	}})
+	must(r.t, err)
+}
+
+func TestEarlierSavesGetDefaultRetention(t *testing.T) {
+	r := newVolumeRig(t)
+	r.lockByDefault()
+	must(t, r.mount.write("k", "one", 0))
+	must(t, r.mount.write("k", "two", 0))
+	must(t, r.mount.write("temp", "three", 0))
+	must(t, r.mount.rename("temp", "k"))
+	r.wantsRetention("k", 3)
+}
+
+func TestRestoredVersionsGetDefaultRetention(t *testing.T) {
+	for _, recreated := range []bool{false, true} {
+		r := newVolumeRig(t)
+		ctx := t.Context()
+		r.put("k", "one")
+		must(t, r.web.remove("k"))
+		r.put("k", "two")
+		r.lockByDefault()
+		_, err := r.local.CreateSnapshot(ctx, fsapi.Root, vfs.Snapshot{Name: "then"})
+		must(t, err)
+		for _, v := range r.history("k") {
+			r.deleteVersion("k", v.ID)
+		}
+		if recreated {
+			_, err = r.DeleteBucket(ctx, &s3.DeleteBucketInput{Bucket: box()})
+			must(t, err)
+			_, err = r.local.EmptyTrash(ctx, 0, time.Now().Add(time.Hour))
+			must(t, err)
+		}
+		_, err = r.local.RestoreSnapshot(ctx, fsapi.Root, local.RestoreRequest{Snapshot: "then"}, nil)
+		must(t, err)
+		r.has("k", "two - one")
+		r.wantsRetention("k", 2)
+	}
+}
+
+func TestOtherDoorsCannotDamageAnEncryptedObject(t *testing.T) {
+	r := newSSERig(t)
+	text := secretText(1000)
+	r.ok("PUT", "f", text, withKey("a")...)
+	for _, d := range []otherDoor{r.web, r.mount} {
+		fails(t, fsapi.NotPermitted, d.write("f", "x", 0))
+		fails(t, fsapi.NotPermitted, d.write("f", "x", vfs.OpenAppend))
+		_, err := r.local.Setattr(t.Context(), d.c, d.ino("f"), vfs.SetAttr{Size: new(int64(10))})
+		fails(t, fsapi.NotPermitted, err)
+	}
+	r.holds("f", "a", text)
+	must(t, r.mount.write("f", "replaced", vfs.OpenTrunc))
+	r.holds("f", "", "replaced")
+}
+
+func TestUploadsOutlastAnEmptiedBucket(t *testing.T) {
+	r := newUnversionedRig(t)
+	ctx, key := t.Context(), aws.String("big")
+	begin := func() (*string, *string) {
+		u, err := r.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{Bucket: box(), Key: key})
+		must(t, err)
+		p, err := r.UploadPart(ctx, &s3.UploadPartInput{Bucket: box(), Key: key, UploadId: u.UploadId, PartNumber: aws.Int32(1), Body: strings.NewReader("part")})
+		must(t, err)
+		return u.UploadId, p.ETag
+	}
+	id, etag := begin()
+	r.put("other", "x")
+	fails(t, fsapi.NotEmpty, r.local.Rmdir(ctx, r.mount.c, fsapi.RootIno, "box"))
+	for _, d := range []otherDoor{r.mount, r.web} {
+		for _, name := range d.list("") { // as rsync --delete does
+			must(t, d.remove(name))
+		}
+	}
+	_, err := r.CompleteMultipartUpload(ctx, &s3.CompleteMultipartUploadInput{
+		Bucket: box(), Key: key, UploadId: id,
+		MultipartUpload: &types.CompletedMultipartUpload{Parts: []types.CompletedPart{{PartNumber: aws.Int32(1), ETag: etag}}},
+	})
+	must(t, err)
+	begin()
+	must(t, r.mount.remove(""))
+}
+
+// storedFeed is a feed that ends after the changes that it has.
+type storedFeed struct {
+	*changes
+	end context.CancelFunc
+}
+
+func (f storedFeed) Follow(ctx context.Context, from uint64, fn func(uint64, []fsapi.Change) error) error {
+	last := f.Last()
+	return f.changes.Follow(ctx, from, func(seq uint64, list []fsapi.Change) error {
+		if seq == last {
+			defer f.end()
+		}
+		return fn(seq, list)
+	})
+}
+
+// A webhook that mirrors the keys stays right, also if it hears of changes only when all are over.
+func TestWebhookFollowsTrees(t *testing.T) {
+	r := newUnversionedRig(t)
+	var mu sync.Mutex
+	keys, largest := map[string]bool{}, 0
+	hook := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, req *http.Request) {
+		var in struct{ Records []eventRecord }
+		if err := json.NewDecoder(req.Body).Decode(&in); err != nil {
+			t.Error(err)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		largest = max(largest, len(in.Records))
+		for _, e := range in.Records {
+			if keys[e.S3.Object.Key] = true; e.Name != objectCreated {
+				delete(keys, e.S3.Object.Key)
+			}
+		}
+	}))
+	defer hook.Close()
+	feed, cursors := newChanges(r.local), &records{m: map[string][]byte{}}
+	r.door.opts.Webhooks, r.door.opts.Feed, r.door.opts.Cursors = map[string]Webhook{"index": {URL: hook.URL}}, feed, cursors
+	_, err := r.PutBucketNotificationConfiguration(t.Context(), &s3.PutBucketNotificationConfigurationInput{
+		Bucket: box(), NotificationConfiguration: &types.NotificationConfiguration{QueueConfigurations: []types.QueueConfiguration{{
+			QueueArn: aws.String(hookARN + "index"), Events: []types.Event{"s3:ObjectCreated:*", "s3:ObjectRemoved:*"},
+		}}},
+	})
+	must(t, err)
+	after := func(change func(), want ...string) {
+		t.Helper()
+		must(t, cursors.PutSetting(t.Context(), cursorKey("index", 0), fmt.Append(nil, feed.Last()+1)))
+		change()
+		ctx, end := context.WithCancel(t.Context())
+		r.door.opts.Feed = storedFeed{feed, end}
+		r.door.RunWebhook(ctx, "index")
+		mu.Lock()
+		defer mu.Unlock()
+		if len(keys) != len(want) || slices.ContainsFunc(want, func(key string) bool { return !keys[key] }) {
+			t.Fatalf("the webhook knows of %v, want %q", keys, want)
+		}
+	}
+	m := r.mount
+	after(func() { r.put("a/x", "x"); r.put("a/sub/y", "y") }, "a/x", "a/sub/y")
+	after(func() { must(t, m.rename("a", "b")) }, "b/x", "b/sub/y")
+	after(func() {
+		_, err := r.local.Clone(t.Context(), fsapi.Root, "/box/b", "/box/c", nil)
+		must(t, err)
+	}, "b/x", "b/sub/y", "c/x", "c/sub/y")
+	after(func() { must(t, m.rename("c", "../outside")); must(t, m.remove("../outside/sub")) }, "b/x", "b/sub/y")
+	after(func() { must(t, m.remove("b")) })
+	after(func() {
+		_, err := r.local.Undelete(t.Context(), fsapi.Root, local.Undelete{Path: "/box/b"})
+		must(t, err)
+	}, "b/x", "b/sub/y")
+	after(func() { // as WebDAV replaces a folder
+		const aside = fsapi.TempPrefix + "replaced"
+		must(t, m.rename("b", aside))
+		must(t, m.rename("../outside", "b"))
+		must(t, m.remove(aside))
+	}, "b/x")
+
+	var many []vfs.Op
+	want := []string{"b/x"}
+	for i := range eventsPerCall + 1 {
+		many, want = append(many, vfs.Op{Kind: vfs.OpPut, Path: fmt.Sprint("/many/", i), Parents: true}), append(want, fmt.Sprint("many/", i))
+	}
+	must(t, m.batch(many...))
+	after(func() { must(t, m.rename("../many", "many")) }, want...)
+	if largest > eventsPerCall {
+		t.Errorf("a call had %d events", largest)
+	}
+}
+
+func TestFormRefusesLateSafeguards(t *testing.T) {
+	r := newOpenLockRig(t)
+	post := func(code, field string) {
+		t.Helper()
+		var b bytes.Buffer
+		w := multipart.NewWriter(&b)
+		for _, f := range [][2]string{{"key", "k"}, {"file", "content"}, {"submit", "Upload"}, {field, "ON"}} {
+			must(t, w.WriteField(f[0], f[1]))
+		}
+		must(t, w.Close())
+		r.expectCode(code, "POST", "/box", b.String(), "Content-Type", w.FormDataContentType())
+	}
+	for _, field := range []string{"X-Amz-Object-Lock-Legal-Hold", "x-amz-checksum-sha256", "Content-MD5", "If-None-Match"} {
+		post("InvalidArgument", field)
+	}
+	r.expectCode("NoSuchKey", "GET", "/box/k", "")
+	post("", "comment")
+}
+
+func TestFolderIsDeletedDuringAConditionalPut(t *testing.T) {
+	for _, body := range []string{"", "x"} {
+		r := newUnversionedRig(t).rig
+		key := aws.String("d/")
+		etag := r.put(*key, "").ETag
+		r.put("d/k", "keeps the directory")
+		called := r.once(func(vfs.Op) bool { return true }, func() {
+			_, err := r.DeleteObject(t.Context(), &s3.DeleteObjectInput{Bucket: box(), Key: key})
+			must(t, err)
+		})
+		_, err := r.PutObject(t.Context(), &s3.PutObjectInput{Bucket: box(), Key: key, Body: strings.NewReader(body), IfMatch: etag})
+		if refused(t, err, "NoSuchKey"); !called() {
+			t.Error("the folder was not deleted meanwhile")
+		}
+	}
+}

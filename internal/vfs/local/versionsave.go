@@ -1,0 +1,143 @@
+package local
+
+import (
+	"context"
+	"time"
+
+	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
+)
+
+// This file decides which content that a mount wrote is a version (V1 in versionzone.go). A mount does not say when a
+// file is complete, so a save is all that it writes from one open for writing, or one truncation to zero, to the next.
+//
+// A save is not preserved if it is empty, temporary or one of too many. Its id then finds nothing, and never other
+// content (V4).
+
+const (
+	// temporaryFor is how long after its last change a file without history counts as a program's temporary file.
+	temporaryFor = time.Minute
+
+	// A key that has got burstSaves versions within burstPeriod keeps one save per throttledInterval. Otherwise a log
+	// that is opened for each line would be kept once for each line.
+	burstSaves        = 30
+	burstPeriod       = time.Hour
+	throttledInterval = time.Minute
+)
+
+// keepsSave reports whether z preserves content with the record rec that a mount wrote.
+func (z zone) keepsSave(rec *objectmeta.Record) bool {
+	return z.hasKeys() && !z.inTemp && (!z.bucket.suspended() || rec.Version != "")
+}
+
+// isSavedVersion reports whether a mount must preserve what a mount wrote at k. leaves means that the file is removed
+// or renamed away, rather than replaced.
+func (v *versionTx) isSavedVersion(k objectKey, in *meta.Inode, leaves bool) (bool, error) {
+	if v.role != fsapi.RoleMount || !k.hasKeys() || in.Type != fsapi.TypeRegular {
+		return false, nil
+	}
+	a := v.txOp.visibleAttr(in)
+	rec, err := readObjectRecord(v.txOp.tx, in)
+	if err != nil || a.Size == 0 || !k.keepsSave(&rec) {
+		return false, err
+	}
+	history, err := v.historyDir(k, false, nil)
+	if err != nil {
+		return false, err
+	}
+	isRecent := func(t time.Time, d time.Duration) bool { return v.txOp.tx.Now().Sub(t).Abs() < d }
+	if history == nil {
+		return !leaves || !isRecent(a.Ctime, temporaryFor), nil
+	}
+	recent, within := 0, throttledInterval
+	err = v.forEachEntry(history, "", func(e *fsapi.Dirent) (bool, error) {
+		if !isRecent(e.Attr.Ctime, within) { // when it entered history
+			return false, nil
+		}
+		recent, within = recent+1, burstPeriod
+		return recent < burstSaves, nil
+	})
+	return recent < burstSaves, err
+}
+
+// needsNewVersion reports whether a caller with role r must call versionGuard.preserve before it changes n, whose
+// primary name is in z. midSave means that a mount has begun its save.
+func (i *inheritance) needsNewVersion(ctx context.Context, z zone, n *node, r fsapi.Role, midSave bool) (needs bool, err error) {
+	a := n.attr()
+	if a.Nlink > 1 && !midSave {
+		return i.hasLinkWithKey(ctx, n)
+	}
+	if !z.hasKeys() {
+		return false, nil
+	}
+	err = i.view(ctx, func(tx *meta.Tx) error {
+		in, err := n.loadStored(tx)
+		if err != nil {
+			return err
+		}
+		if needs, err = z.isVersion(tx, in, r); err != nil || needs || r != fsapi.RoleMount {
+			return err
+		}
+		rec, err := readObjectRecord(tx, in)
+		needs = z.keepsSave(&rec) && (!rec.IsEditedInPlace() || !midSave && a.Size > 0)
+		return err
+	})
+	if fsapi.KindOf(err) == fsapi.Stale { // removed meanwhile
+		return false, nil
+	}
+	return needs, err
+}
+
+// hasLinkWithKey reports whether any name of a hard-linked file is a key of a versioned bucket.
+func (i *inheritance) hasLinkWithKey(ctx context.Context, n *node) (bool, error) {
+	var names []linkName
+	err := i.view(ctx, func(tx *meta.Tx) (err error) {
+		names, err = linkNames(tx, n.ino)
+		return err
+	})
+	if err != nil {
+		return false, err
+	}
+	for _, at := range names {
+		d, err := i.names.pinNode(ctx, at.dir)
+		if fsapi.KindOf(err) == fsapi.Stale { // the file has left it meanwhile
+			continue
+		}
+		if err != nil {
+			return false, err
+		}
+		z, err := i.zoneOf(ctx, d)
+		if d.unpin(); err != nil || z.child(at.name).hasKeys() {
+			return err == nil, err
+		}
+	}
+	return false, nil
+}
+
+// linkNames returns all names of a hard-linked file.
+func linkNames(tx *meta.Tx, ino fsapi.Ino) (names []linkName, err error) {
+	err = tx.Links(ino, func(dir fsapi.Ino, name string) bool {
+		names = append(names, linkName{dir, name})
+		return true
+	})
+	return names, err
+}
+
+// checkNotEncrypted refuses a change of a part of an SSE-C object, which could then never be decrypted again.
+func checkNotEncrypted(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) error {
+	if !isHistoryProtected(c.Door.Role) || n.flags()&meta.HasXattr == 0 {
+		return nil
+	}
+	return fs.view(ctx, func(tx *meta.Tx) error {
+		value, err := tx.CachedXattr(n.ino, vfs.ObjectXattr)
+		if fsapi.KindOf(err) == fsapi.NoAttr {
+			return nil
+		}
+		if rec := objectmeta.Parse(value); rec.IsSSEC() && rec.Describes(new(n.attr())) {
+			return fsapi.Errorf(fsapi.NotPermitted, "the file is an S3 object encrypted with a client's key, which this write would destroy: replace it as a whole")
+		}
+		return err
+	})
+}
