@@ -140,13 +140,13 @@ func printCheck(w io.Writer, s *api.Status) {
 	}
 }
 
-// risks returns the weaknesses that are not among the problems.
+// risks returns the weaknesses that exist today, and are not among the problems.
 func risks(s *api.Status) []api.Weakness {
 	if s.Survival == nil {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(s.Survival.Weaknesses), func(k api.Weakness) bool {
-		return slices.ContainsFunc(s.Problems, func(p string) bool { return strings.Contains(strings.ToLower(p), strings.ToLower(k.Text)) })
+		return k.Future || slices.ContainsFunc(s.Problems, func(p string) bool { return strings.Contains(strings.ToLower(p), strings.ToLower(k.Text)) })
 	})
 }
 
@@ -157,9 +157,19 @@ func printRisks(w io.Writer, s *api.Status) {
 	for _, k := range risks(s) {
 		inert.Fprintf(w, "risk: %s. %s\n", k.Text, k.Remedy)
 	}
-	for _, text := range s.Survival.Assumptions {
+	for _, text := range survivalNotes(s.Survival) {
 		inert.Fprintf(w, "note: %s\n", text)
 	}
+}
+
+// survivalNotes returns the weaknesses that have not begun yet, and the assumptions.
+func survivalNotes(v *api.Survival) (notes []string) {
+	for _, k := range v.Weaknesses {
+		if k.Future {
+			notes = append(notes, k.Text+". "+k.Remedy)
+		}
+	}
+	return append(notes, v.Assumptions...)
 }
 
 // survivalLines describes which failures the store would survive now. Each statement covers stored data, metadata

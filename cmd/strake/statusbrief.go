@@ -56,7 +56,7 @@ func printBrief(g *globals, w io.Writer, prefix string, s *api.Status) {
 	}
 	fmt.Fprintln(w, prefix+summary)
 	for _, p := range s.Problems {
-		printField(w, "problem", p)
+		printField(w, "problem", strings.TrimSuffix(p, s.Advice[p]))
 		printField(w, "", s.Advice[p])
 	}
 	if len(s.Problems) > 0 {
@@ -273,7 +273,7 @@ func omitted(s *api.Status) string {
 		}
 	}
 	if s.Survival != nil {
-		notes = append(notes, s.Survival.Assumptions...)
+		notes = append(notes, survivalNotes(s.Survival)...)
 	}
 	if n := len(risks(s)); n > 0 {
 		parts = append(parts, number(int64(n), "risk"))

@@ -51,8 +51,8 @@ func TestSetUp(t *testing.T) {
 		t.Error("no test message has arrived")
 	}
 	server.run(find(t, `run: (strake kit saved \w+)`, server.run(p.sh("Save the recovery kit"))))
-	server.run(p.sh("Check the result"), "all is well as long as the bucket is safe")
-	server.run("strake status --check; strake status --json", "all is well as long as the bucket is safe")
+	server.run(p.sh("Check the result"), "all is well\n", "note: when drive nas fills up")
+	server.run("strake status --check; strake status --json", `"nothing is lost until drive nas fills up"`)
 
 	code := find(t, pairingCode, server.run(p.sh("Connect a laptop")))
 	laptop.run(strings.Replace(p.sh("Connect a laptop"), "CODE", code, 1), "as anna", "everything is saved")

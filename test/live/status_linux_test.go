@@ -92,10 +92,14 @@ func (h *host) live(patterns ...string) {
 func (h *host) lose(name string, patterns ...string) (long string) {
 	h.Helper()
 	h.unplug(name)
-	if short, _ := h.look(); strings.Contains(short, "drive "+name+":") && !strings.Contains(short, name+" unreachable") {
-		h.Error("the status that notices the failure lists the drive as online")
+	if long := h.run("status"); strings.Contains(long, "drive "+name+" is unreachable") && matches(`^`+name+` +\w+ +online`, long) {
+		h.Errorf("the status that notices the failure lists the drive as online:\n%s", long)
 	}
-	return h.atRest(append(patterns, `\A.*\nproblem`, `'strake drive replace `+name+` PATH'`, name+` unreachable`)...)
+	long = h.atRest(append(patterns, `\A.*\nproblem`, `'strake drive replace `+name+` PATH'`, name+` unreachable`)...)
+	if strings.Count(long, "\nproblem: ") != 1 {
+		h.Errorf("one outage is not one problem:\n%s", long)
+	}
+	return long
 }
 
 // kept is the answer for a failure that is survived. The server may write a record of its own at any moment.
@@ -153,7 +157,7 @@ func TestStatusWithBucket(t *testing.T) {
 func TestStatusOfThreeTiers(t *testing.T) {
 	h := newHost(t)
 	h.start("hot:1:evictable,warm:1:evictable,cold:1", h.disk("a"), h.nas(), driveConfig("cloud", "cold", h.bucket()))
-	h.live(`\Aall is well as long as the bucket is safe$`, `disk fails`+kept, `burglary`+kept, `bucket is lost: older files`)
+	h.live(`\Aall is well$`, `disk fails`+kept, `burglary`+kept, `bucket is lost: nothing is lost until drive nas fills up`)
 	h.lose("nas")
 }
 

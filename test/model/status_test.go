@@ -80,7 +80,11 @@ func awaitHealth(w *world) error {
 		// The disks of a small store count as nearly full even when empty, and a clone is reported for ten minutes.
 		return s.Health == api.HealthOK || len(s.Problems) > 0 && !slices.ContainsFunc(s.Problems, func(p string) bool {
 			for dir, policy := range w.policies {
-				if policy == "hot:1" && strings.Contains(strings.ToLower(p), "copies=hot:1 (") && strings.Contains(p, dir) && strings.Contains(p, "keeps one copy") {
+				place := dir + " in volume "
+				if dir == "/" {
+					place = "volume "
+				}
+				if policy == "hot:1" && strings.Contains(p, place) && strings.Contains(p, "keeps one copy") {
 					return false // a cluster rightly warns of the story's own policy
 				}
 			}

@@ -318,7 +318,8 @@ type Survival struct {
 	Weaknesses []Weakness        `json:"weaknesses"`
 	// Verdicts has the worst verdict for each kind of failure except racks. Servers of earlier releases omit it.
 	Verdicts []Verdict `json:"verdicts,omitempty"`
-	// Scenarios is Verdicts for display: a bucket whose loss would lose data is listed separately from the disks.
+	// Scenarios is Verdicts for display: a bucket whose loss would lose data is listed separately from the disks, and is
+	// safe while its Verdict.SafeUntil holds.
 	Scenarios []Verdict `json:"scenarios,omitempty"`
 	// Assumptions lists conditions that the result assumes although they do not hold.
 	Assumptions []string `json:"assumptions,omitempty"`
@@ -374,6 +375,8 @@ type Verdict struct {
 	Why     string  `json:"why,omitempty"` // the reason, and what to do
 	// CompleteAt is set if the files come back from a tier that gets its copies later: it has all that was written before.
 	CompleteAt *time.Time `json:"complete_at,omitempty"`
+	// SafeUntil is set if the failure loses nothing now, but will once data has been evicted, as in "drive nas fills up".
+	SafeUntil string `json:"safe_until,omitempty"`
 }
 
 // The kinds of a Reminder.
@@ -410,4 +413,6 @@ type Weakness struct {
 	Remedy  string `json:"todo"`
 	// Bucket means that only the loss of a bucket exposes the weakness, and no disk failure does.
 	Bucket bool `json:"bucket,omitempty"`
+	// Future means that it begins only when data is evicted to the bucket. Until then every file has another copy.
+	Future bool `json:"future,omitempty"`
 }

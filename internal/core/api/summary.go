@@ -30,7 +30,7 @@ func (s *Status) Summarize() string {
 		return "nothing is damaged, but one failure can lose data or stop the store"
 	}
 	var conditions []string
-	if len(v.Weaknesses) > 0 {
+	if slices.ContainsFunc(v.Weaknesses, func(w Weakness) bool { return !w.Future }) {
 		conditions = append(conditions, "the bucket is safe")
 	}
 	if slices.ContainsFunc(v.Scenarios, func(k Verdict) bool { return k.Outcome == OutcomeNeedsKit }) {

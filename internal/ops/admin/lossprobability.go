@@ -221,7 +221,11 @@ func (h *Risks) verdictRisks(ctx context.Context, v *api.Survival, req *api.Dura
 			}
 			p *= min(max(h.pendingAge().Value, durability.Years(24*time.Hour)), 1) // assume that it stays pending as long again, at least a day
 		}
-		risks = append(risks, durability.SingleRisk(event, p, what+": "+f.Verdict.Answer))
+		text := what + ": " + f.Verdict.Answer
+		if until := f.Verdict.SafeUntil; until != "" {
+			text = what + " after " + until
+		}
+		risks = append(risks, durability.SingleRisk(event, p, text))
 	}
 	return risks
 }

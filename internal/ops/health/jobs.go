@@ -22,6 +22,8 @@ func (n *Metrics) jobStates() map[job.State]int64 {
 	return states
 }
 
+const retriedAdvice = "It is retried automatically."
+
 // jobProblems reports the failed jobs.
 func (n *Maintenance) jobProblems() (out []problem.Problem) {
 	jobs, err := n.Jobs.Failed()
@@ -35,11 +37,11 @@ func (n *Maintenance) jobProblems() (out []problem.Problem) {
 		what := n.Jobs.Name(j)
 		p := problem.New("job_failed", problem.Warning, what, "job %d (%s) failed: %s", j.ID, what, problem.FirstLine(j.Err))
 		if j.Kind == upkeep.JobRescue {
-			out = append(out, p.WithAdvice("It is retried automatically. This ends when the missing drives are back or replaced: see 'strake drive list'."))
+			out = append(out, p.WithAdvice(retriedAdvice+" This ends when the missing drives are back or replaced: see 'strake drive list'."))
 			continue
 		}
 		if j.WillRetry() {
-			out = append(out, p.WithAdvice("It is retried automatically. This ends when the drives respond again: see 'strake drive list'."))
+			out = append(out, p.WithAdvice(retriedAdvice+" This ends when the drives respond again: see 'strake drive list'."))
 			continue
 		}
 		out = append(out, p.WithAdvice("When the cause is gone, start it again: 'strake job start %s'.", what))

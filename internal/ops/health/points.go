@@ -19,13 +19,17 @@ func (in *survivalInput) addPoints(ctx context.Context) error {
 	return err
 }
 
+const (
+	kindBehind    = "backup_behind"
+	notCatchingUp = "and does not catch up"
+)
+
 // pointProblems reports the tiers whose complete point does not move, or was given up.
 func pointProblems(list []upkeep.PointStatus) (out []problem.Problem) {
-	const kind = "backup_behind"
 	for _, p := range list {
 		switch {
 		case p.GaveUp:
-			out = append(out, problem.New(kind, problem.Warning, p.Tier,
+			out = append(out, problem.New(kindBehind, problem.Warning, p.Tier,
 				"tier %s was full, and has given up its last complete state: until it has the newest data, files that have changed cannot be recovered from it", p.Tier).
 				WithAdvice("Make room there, or add a drive to that tier. 'strake pending' shows what it lacks."))
 		case p.Stuck:
@@ -33,7 +37,7 @@ func pointProblems(list []upkeep.PointStatus) (out []problem.Problem) {
 			if !p.At.IsZero() {
 				state = "has everything only up to " + p.At.UTC().Format(time.DateTime+" MST")
 			}
-			out = append(out, problem.New(kind, problem.Warning, p.Tier, "tier %s %s, and does not catch up", p.Tier, state).
+			out = append(out, problem.New(kindBehind, problem.Warning, p.Tier, "tier %s %s, %s", p.Tier, state, notCatchingUp).
 				WithAdvice("'strake pending' shows what it lacks, and why. It may be unreachable or full, or its line too slow for what is written."))
 		}
 	}

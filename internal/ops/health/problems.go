@@ -103,6 +103,10 @@ func (n *Checker) ForNotices(ctx context.Context) (found []problem.Problem, unkn
 	found, unknown, err = n.poll(ctx, &st)
 	if err == nil && n.Survival.Config.Group == 0 && !n.Drives.Table.Guard.ReadOnly() { // elsewhere nothing can be declined
 		found = append(found, safeguardProblems(&st, found)...)
+		if slices.ContainsFunc(found, func(p problem.Problem) bool { return p.Kind == kindUnreachable }) { // it may hold the second copy
+			const oneCopy = safeguardPrefix + api.RemindCopies
+			found, unknown = slices.DeleteFunc(found, func(p problem.Problem) bool { return p.Kind == oneCopy }), append(unknown, oneCopy)
+		}
 	}
 	return found, unknown, err
 }
@@ -176,10 +180,7 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 	for i := range st.Drives {
 		d := &st.Drives[i]
 		if d.Error != "" && !n.Drives.Table.GivenUp(d.Name) && !n.Nodes.ReportsUnreachable(d.Location) {
-			why := strings.TrimPrefix(d.Error, "drive "+d.Name+": ")
-			out = append(out, problem.New(kindUnreachable, problem.Warning, d.Name, "drive %s: %s", d.Name, why).
-				WithText("Drive %s (%s) is unreachable: %s. The error is: %s", d.Name, d.Location, unreachableCause(d), why).
-				WithAdvice("%s", unreachableAdvice(d)))
+			out = append(out, unreachableProblem(d))
 		}
 	}
 	out = append(append(out, n.Nodes.Problems(ctx)...), n.Drives.Problems()...)
@@ -199,10 +200,10 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 	}
 	out = append(append(out, pointProblems(points)...), n.Maintenance.Problems(ctx)...)
 	if w := st.Waiting; w != nil {
-		out = append(out, problem.New("calls_waiting", problem.Warning, "",
+		out = append(out, problem.New(kindWaiting, problem.Warning, "",
 			"programs have been waiting for storage since %s (reads: %d, writes: %d, fsyncs: %d): %s",
 			w.Since.UTC().Format("2006-01-02 15:04:05 MST"), w.Reads, w.Writes, w.Syncs, w.Reason).
-			WithAdvice("Bring back the unreachable drives. The programs then continue by themselves."))
+			WithAdvice(bringBack+"the unreachable drives. The programs then continue by themselves."))
 	}
 	u := n.Unsaved()
 	if u.Failed != nil {
@@ -217,18 +218,7 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 	return withoutEchoes(leader.FoldGroups(slices.Concat(out, others, n.Groups.Problems(ctx)))), err
 }
 
-// withoutEchoes drops the problem that a drive's metadata is behind if that drive is reported as unreachable.
-func withoutEchoes(list []problem.Problem) []problem.Problem {
-	unreachable := map[string]bool{}
-	for i := range list {
-		if list[i].Kind == kindUnreachable {
-			unreachable[list[i].Subject] = true
-		}
-	}
-	return slices.DeleteFunc(list, func(p problem.Problem) bool { return p.Kind == "drive_metadata_behind" && unreachable[p.Subject] })
-}
-
-const kindUnreachable = "drive_away"
+const kindWaiting = "calls_waiting"
 
 // unsavedProblem reports files that are only in memory. refused means that the metadata cannot be
 // written, which is a problem of its own.
@@ -275,10 +265,11 @@ func (n *Checker) metaDiskProblems(m *api.Metadata) []problem.Problem {
 }
 
 // problemAdvice returns api.Status.Advice: the next step for each problem whose line does not already give one.
+// The long line of an outage ends with its advice, which a display can then set apart.
 func problemAdvice(list []problem.Problem) map[string]string {
 	advice := map[string]string{}
 	for _, p := range list {
-		if p.Level != problem.Info && !strings.Contains(p.Line, p.Todo) && !strings.Contains(p.Line, "'strake ") {
+		if p.Kind == kindUnreachable || p.Level != problem.Info && !strings.Contains(p.Line, p.Todo) && !strings.Contains(p.Line, "'strake ") {
 			advice[p.Line] = p.Todo
 		}
 	}

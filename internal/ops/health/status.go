@@ -122,9 +122,10 @@ func (n *Status) assemble(ctx context.Context) (api.Status, error) {
 	}
 	for i := range out.Drives { // measure probes the drives, and may be the first to find one gone
 		if d, t := &out.Drives[i], c.Drives.Table; d.Error != "" {
-			d.State = t.Set.State(t.ByName(d.Name)).String()
+			d.State = t.FailedState(t.ByName(d.Name)).String()
 		}
 	}
+	markUnreachable(out.Drives, c.Drives.Table.Failing())
 	if err := n.addScrubsAndKept(ctx, &out); err != nil {
 		return out, err
 	}
@@ -132,6 +133,7 @@ func (n *Status) assemble(ctx context.Context) (api.Status, error) {
 	if err != nil {
 		return out, err
 	}
+	found = asOneOutage(found, out.Drives)
 	out.Problems, out.Advice = problemLines(found), problemAdvice(found)
 	out.Write.DirtyBytes = n.Budget.Used()
 	if out.Write.JournalBytes, err = n.Meta.JournalBytes(ctx); err != nil {

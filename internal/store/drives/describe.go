@@ -53,11 +53,21 @@ func (t *Table) Describe(ctx context.Context, id fsapi.DriveID, h redundancy.Dri
 				err = last.LastErr // the cause says more than that it is offline
 			}
 		}
-		out.Error = watch.Cause(err).Error()
+		out.State, out.Error = t.FailedState(id).String(), watch.Cause(err).Error()
 		return out
 	}
 	out.TotalBytes, out.UsedBytes, out.AvailBytes = c.Total, c.Used, c.Avail
 	return out
+}
+
+// FailedState returns the state to show for a drive that has just failed to answer. It is never online, although writes
+// avoid the drive only after further failures.
+func (t *Table) FailedState(id fsapi.DriveID) drive.State {
+	state := t.Set.State(id)
+	if state == drive.Online {
+		return drive.Suspect
+	}
+	return state
 }
 
 // callErrors returns how many calls to a drive have failed since it was opened, and the last error.

@@ -31,22 +31,29 @@ func (s *Store) policyWeaknesses(kind string) (out []api.Weakness) {
 		if which == "" {
 			continue
 		}
-		where := fmt.Sprintf("%s in volume %s", p.Path, p.Volume)
+		where := p.name()
 		if more := len(same[name]) - 1; more > 0 {
-			where += fmt.Sprintf(" and in %d more", more)
+			where += fmt.Sprintf(" (and %d more)", more)
 		}
 		w := api.Weakness{Kind: api.WeakCopiesTogether, Failure: kind, Subject: name, Bucket: s.onlyBuckets(kind, fatal)}
 		lasting := slices.DeleteFunc(slices.Clone(p.Copies), func(c fsapi.CopySpec) bool { return c.Evictable })
 		if len(lasting) == 1 && lasting[0].FaultTolerance() == 0 {
+			if evicted, ok := s.evictionWeakness(w, p, where); ok {
+				out = append(out, evicted)
+				continue
+			}
 			w.Kind, w.Remedy = api.WeakOneCopy, s.secondCopy(p, lasting[0], kind)
+			if s.Unreachable > 0 && len(s.writable(lasting[0].Tier)) == 0 {
+				w.Remedy = "Bring back the unreachable drives, or replace them: see 'strake drive list'."
+			}
 			if s.Manual && kind == api.LossNode {
 				w.Remedy += " 'strake cluster auto' does that for every volume without an explicit policy."
 			}
-			w.Text = fmt.Sprintf("copies=%s (%s) keeps one copy: its data is lost if %s fails", name, where, which)
+			w.Text = fmt.Sprintf("%s keeps one copy: its data is lost if %s fails", where, which)
 			out = append(out, w)
 			continue
 		}
-		w.Text = fmt.Sprintf("copies=%s (%s) cannot be kept apart: its data is lost if %s fails", name, where, which)
+		w.Text = fmt.Sprintf("the copies of %s cannot be kept apart: its data is lost if %s fails", where, which)
 		w.Remedy = "Add a drive on another disk with 'strake drive add'."
 		if kind == api.LossNode {
 			w.Remedy = "Give other nodes more drives of that tier."
@@ -60,6 +67,32 @@ func (s *Store) policyWeaknesses(kind string) (out []api.Weakness) {
 		out = append(out, w)
 	}
 	return out
+}
+
+// name returns the place of a policy as a sentence has it.
+func (p *Policy) name() string {
+	if p.Path == "/" {
+		return "volume " + p.Volume
+	}
+	return p.Path + " in volume " + p.Volume
+}
+
+// evictionWeakness completes w if p keeps its one lasting copy in a bucket by design, behind evictable ones. The set-up
+// guide recommends that, so the text says when it begins to matter, and the remedy is not a second bucket.
+func (s *Store) evictionWeakness(w api.Weakness, p *Policy, where string) (_ api.Weakness, ok bool) {
+	i := slices.IndexFunc(s.Failures, func(f Failure) bool { return f.Kind == w.Failure && s.exposed(p.Copies, &f) })
+	cache := s.lastCache([]Policy{*p}, &s.Failures[i])
+	if !w.Bucket || cache == "" {
+		return w, false
+	}
+	w.Kind = api.WeakOneCopy
+	w.Future = !slices.ContainsFunc(s.Failures, func(f Failure) bool { return s.isBucket(&f) && f.Unreadable.Segments > 0 })
+	w.Text = fmt.Sprintf("the least used files of %s have left %s, and are only in the bucket", where, cache)
+	if w.Future {
+		w.Text = fmt.Sprintf("when %s fills up, the least used files of %s will be only in the bucket", cache, where)
+	}
+	w.Remedy = "To keep every file in a second place, choose other copies with 'strake setup'."
+	return w, true
 }
 
 // secondCopy returns advice on how to turn a policy's only permanent copy into two replicas.

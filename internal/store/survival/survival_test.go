@@ -297,3 +297,27 @@ func TestOldDataIsNotAmongTheNewest(t *testing.T) {
 		t.Errorf("%+v, and %+v", v.Failures[0].Verdict, v.Failures[2].Verdict)
 	}
 }
+
+// The layout that the guide recommends is not faulted before anything is only in the bucket, and is described without
+// the syntax of policies. The verdict of the failure itself still covers future writes.
+func TestEvictionToBucket(t *testing.T) {
+	s := store(t, "hot:1:evictable,warm:1:evictable,cold:1", "hot/./1", "warm//nas", "cold//s3")
+	s.Drives[2].Bucket = true
+	check := func(summary string, outcome api.Outcome, answer, weakness string) {
+		t.Helper()
+		v := survival.Judge(s)
+		status := api.Status{Health: api.HealthOK, Survival: &v}
+		bucket := v.Scenarios[len(v.Scenarios)-1]
+		if status.Summarize() != summary || bucket.Failure != api.LossBucket || bucket.Outcome != outcome || bucket.Answer != answer {
+			t.Errorf("%s: %+v", status.Summarize(), bucket)
+		}
+		if v.AnyDisk || v.Verdicts[0].Outcome != api.OutcomeLoss || len(v.Weaknesses) != 1 || v.Weaknesses[0].Text != weakness {
+			t.Errorf("%+v", v)
+		}
+	}
+	check(api.AllWell, api.OutcomeSafe, "nothing is lost until drive b fills up",
+		"when drive b fills up, the least used files of volume main will be only in the bucket")
+	s.Failures[2].Unreadable = api.Amount{Segments: 1, Bytes: 5 << 30}
+	check(api.AllWell+" as long as the bucket is safe", api.OutcomeLoss, "5.0 GiB are lost",
+		"the least used files of volume main have left drive b, and are only in the bucket")
+}

@@ -2,8 +2,8 @@ package survival
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
@@ -14,6 +14,7 @@ const (
 	notKnown      = "the outcome is not known now"
 	needsPassword = "the files come back only with the password"
 	newestFiles   = "only the newest files are lost"
+	olderFiles    = "older files are lost, once they are only there"
 	lastMoments   = "only the last moments are lost"
 
 	maxMoments = 45 * time.Second // the longest lag of the metadata that lastMoments stands for
@@ -37,12 +38,22 @@ func (s *Store) verdict(f *Failure, cost *api.SurvivalFailure) *api.Verdict {
 	case !left:
 		return set(api.OutcomeLoss, s.allLost(f), s.reasonPrefix(f)+cmp.Or(s.remedy(f), "no copy of the metadata would be left"))
 	case len(exposed) > 0:
-		why := fmt.Sprintf("%s in volume %s would have no copy left", exposed[0].Path, exposed[0].Volume)
+		if cache := s.lastCache(exposed, f); cache != "" {
+			if f.Unreadable.Segments > 0 {
+				return set(api.OutcomeLoss, size(f.Unreadable)+" are lost",
+					"only the bucket has them, because files stay on "+cache+" only while there is room")
+			}
+			if cost.Survives {
+				v.SafeUntil = cache + " fills up"
+			}
+			return set(api.OutcomeLoss, olderFiles, "when "+cache+" fills up, the least used files stay only in the bucket")
+		}
+		why := exposed[0].name() + " would have no copy left"
 		answer := "new files are lost"
 		if f.Unreadable.Segments > 0 {
 			answer = size(f.Unreadable) + " are lost"
 		} else if s.sparesEvictable(exposed[0].Copies, f) {
-			answer = "older files are lost, once they are only there"
+			answer, why = olderFiles, "the least used files of "+exposed[0].name()+" would have no copy left"
 		}
 		return set(api.OutcomeLoss, answer, s.reasonPrefix(f)+cmp.Or(s.remedy(f), why))
 	case s.Lost.Segments > 0:
@@ -111,6 +122,34 @@ func (s *Store) sparesEvictable(copies []fsapi.CopySpec, f *Failure) bool {
 		on := s.writable(c.Tier)
 		return c.Evictable && len(on) > 0 && !slices.ContainsFunc(on, func(d *Drive) bool { return f.takes(d.Place) })
 	})
+}
+
+// lastCache names the drives that data leaves last before only the bucket of f has it, as in "drive nas". It is empty
+// unless that is the design of all these policies, and every drive is reachable.
+func (s *Store) lastCache(policies []Policy, f *Failure) string {
+	if !s.isBucket(f) || s.Unreachable > 0 {
+		return ""
+	}
+	var names []string
+	for _, p := range policies {
+		if !s.sparesEvictable(p.Copies, f) {
+			return ""
+		}
+		var last []*Drive
+		for _, c := range p.Copies {
+			if on := s.writable(c.Tier); c.Evictable && len(on) > 0 {
+				last = on
+			}
+		}
+		for _, d := range last {
+			names = append(names, d.Name)
+		}
+	}
+	slices.Sort(names)
+	if names = slices.Compact(names); len(names) > maxNamed {
+		names = append(names[:maxNamed], "another")
+	}
+	return "drive " + strings.Join(names, " or ")
 }
 
 // addPendingLoss extends a verdict v that only asks for the password, if the milder verdict other loses data
@@ -203,7 +242,7 @@ func worstVerdicts(failures []api.SurvivalFailure) (list []api.Verdict) {
 }
 
 // scenarios computes api.Survival.Scenarios. Unlike worstVerdicts, it lists a fatal loss of a bucket apart from
-// disk failures, and mentions outages.
+// disk failures, as safe while nothing has been evicted to it, and mentions outages.
 func scenarios(failures []api.SurvivalFailure) []api.Verdict {
 	var buckets, others []api.SurvivalFailure
 	stops := false
@@ -226,6 +265,10 @@ func scenarios(failures []api.SurvivalFailure) []api.Verdict {
 	}
 	for _, v := range worstVerdicts(buckets) {
 		v.Failure, v.If = api.LossBucket, "the bucket is lost"
+		if !slices.ContainsFunc(buckets, func(f api.SurvivalFailure) bool { return !f.Survives || f.Verdict.SafeUntil == "" }) {
+			v.Outcome, v.Answer = api.OutcomeSafe, "nothing is lost until "+v.SafeUntil
+			v.Why = "today every file has another copy; after that, the least used files will be only in the bucket"
+		}
 		list = append(list, v)
 	}
 	return list
@@ -243,7 +286,10 @@ func mergeVerdict(into *api.SurvivalFailure, group *api.Verdict, prefix string) 
 	}
 	other := *v
 	other.Outcome, other.Answer, other.Why = group.Outcome, group.Answer, prefix+group.Why
-	other.CompleteAt = group.CompleteAt
+	other.CompleteAt, other.SafeUntil = group.CompleteAt, group.SafeUntil
+	if other.Outcome == api.OutcomeLoss && other.SafeUntil == "" {
+		v.SafeUntil = ""
+	}
 	if severity(other.Outcome) > severity(v.Outcome) {
 		*v, other = other, *v
 	}
