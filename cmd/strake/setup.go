@@ -353,7 +353,7 @@ func (s *setupSteps) overview(keepSystemDisk bool) (err error) {
 		fmt.Fprintln(w, "\nDisks of the server:")
 		printDisks(w, o.Disks)
 		fmt.Fprintln(w, "\nCopies:")
-		printProposals(w, &o.Proposals)
+		printProposals(w, &o.Proposals, len(o.Proposals.Proposals))
 		if o.LeaveSystemDisk != "" && !keepSystemDisk {
 			s.printLine("%s --copies does that, unless --keep-system-disk is given.", o.LeaveSystemDisk)
 		}
@@ -386,8 +386,9 @@ func printDisks(w io.Writer, disks []api.Disk) {
 	}
 }
 
-func printProposals(w io.Writer, l *api.Proposals) {
-	for i, p := range l.Proposals {
+// printProposals prints the first n proposals.
+func printProposals(w io.Writer, l *api.Proposals, n int) {
+	for i, p := range l.Proposals[:n] {
 		marks := p.ID
 		if p.Recommended {
 			marks += ", recommended"
@@ -397,6 +398,9 @@ func printProposals(w io.Writer, l *api.Proposals) {
 		}
 		inert.Fprintf(w, "%3d  %s  (%s)\n", i+1, p.Title, marks)
 		printIndented(w, p.SurvivesText, p.Space, p.Cost)
+	}
+	if rest := len(l.Proposals) - n; rest > 0 {
+		fmt.Fprintf(w, "%3d  Show %s\n", n+1, number(int64(rest), "more layout"))
 	}
 	inert.Fprintf(w, "%s\n", l.Note)
 }

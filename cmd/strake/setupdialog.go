@@ -268,6 +268,9 @@ func (d *setupDialog) askField(f api.ProviderField) string {
 	return d.ask("%s:", f.Label)
 }
 
+// firstLayouts is how many proposals the dialog shows until the user asks for the rest.
+const firstLayouts = 3
+
 func (d *setupDialog) askCopies() error {
 	d.printLine("\nCopies")
 	l, err := d.proposals(false)
@@ -286,17 +289,26 @@ func (d *setupDialog) askCopies() error {
 	if err != nil {
 		return err
 	}
-	printProposals(d.w, &l)
 	usual := 0 // the recommended one, unless the owner has chosen before: Enter must not undo that
 	if !st.Show || slices.Contains(st.DoneSteps, api.StepCopies) {
 		usual = slices.IndexFunc(l.Proposals, func(p api.Proposal) bool { return p.Current })
 	}
+	shown := len(l.Proposals)
+	if shown > firstLayouts && usual < firstLayouts {
+		shown = firstLayouts
+	}
+	printProposals(d.w, &l, shown)
 	for {
 		question := "Your choice [" + strconv.Itoa(usual+1) + "]:"
 		if usual < 0 {
 			question = "Your choice (Enter keeps copies=" + st.Copies + "):"
 		}
-		i := d.choose(question, len(l.Proposals))
+		i := d.choose(question, min(shown+1, len(l.Proposals)))
+		if i == shown {
+			shown = len(l.Proposals)
+			printProposals(d.w, &l, shown)
+			continue
+		}
 		if i < 0 {
 			i = usual
 		}
