@@ -18,6 +18,7 @@ type file struct {
 
 	locksOnly bool
 	stable    bool // it was opened with vfs.OpenStable
+	staging   bool // the view has created it under a temporary name, so it holds only what the principal has sent
 }
 
 func (v *View) wrapFile(f vfs.File, path string) *file {
@@ -183,8 +184,10 @@ func (f *file) CopyRange(ctx context.Context, off int64, dst vfs.File, dstOff, n
 	if !ok {
 		return 0, fsapi.Errorf(fsapi.CrossDevice, "the files are of different file systems")
 	}
-	if err := f.allow(ctx, GetObject); err != nil {
-		return 0, err
+	if !f.staging {
+		if err := f.allow(ctx, GetObject); err != nil {
+			return 0, err
+		}
 	}
 	if err := to.allow(ctx, PutObject); err != nil {
 		return 0, err

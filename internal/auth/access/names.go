@@ -172,7 +172,10 @@ func (v *View) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name st
 	if d.Confined() {
 		v.rememberLink(dir, name, &a)
 	}
-	return a, v.wrapFile(f, path), nil
+	created := v.wrapFile(f, path)
+	_, isTemp := v.temp(name)
+	created.staging = isTemp && flags&vfs.OpenExcl != 0
+	return a, created, nil
 }
 
 // asOwnerOfFinal returns the credentials of the owner of the file that temp will replace. Creating temp with
