@@ -100,6 +100,7 @@ type extractPrinter struct {
 	log      io.Writer
 	reported time.Time // when progress was last printed as a line
 	lacking  int64     // files that lack attributes
+	settings int64     // files and directories whose settings were left out
 	closed   bool      // the reader of standard output has gone
 }
 
@@ -157,6 +158,13 @@ func (p *extractPrinter) text(e *extract.Event) (err error) {
 			}
 		}
 		p.finding("warning", e.Volume, e.Warning)
+	case e.Omitted != nil:
+		if e.Omitted.Reason == extract.Settings {
+			if p.settings++; p.settings > maxAttributeWarnings {
+				break
+			}
+		}
+		p.finding("left out", e.Volume, e.Omitted)
 	case e.Contents != nil:
 		_, err = fmt.Fprintf(out.w, "volume %s: %s in %s\n", out.name(e.Volume), size(e.Contents.Bytes), number(max(0, e.Contents.Inodes-1), "entry"))
 		for _, s := range e.Contents.Snapshots {
@@ -210,6 +218,9 @@ func (p *extractPrinter) summary(c *extractCmd, res extract.Result) error {
 	}
 	if p.lacking > maxAttributeWarnings {
 		fmt.Fprintf(p.log, "%s in all lack attributes\n", number(p.lacking, "file"))
+	}
+	if p.settings > maxAttributeWarnings {
+		fmt.Fprintf(p.log, "the settings of %s in all were left out: --json lists them\n", number(p.settings, "entry"))
 	}
 	if res.Encrypted > 0 {
 		fmt.Fprintf(p.log, "still encrypted with a client's key (SSE-C): %s, named above. To decrypt one, copy it into an S3 bucket of any "+

@@ -36,10 +36,12 @@ func testClonedVersions(s *store) {
 	server := harness.Serve(s, s.command(serve))
 	s.sh(`echo text >file; $strake mkdir /b
 		curl -fsS --unix-socket data/run/strake.sock -X PUT -d '{"versioning":"Enabled"}' 'http://strake/v1/xattr/b?name=user.s3.bucket'
-		$strake put file /b/gone/old; $strake rm -r /b/gone; $strake clone /b /c; $strake put file /c/gone/new`)
+		$strake put file /b/gone/old; $strake rm -r /b/gone; $strake clone /b /c; $strake put file /c/gone/new
+		$strake quota set /c --bytes 1GiB; $strake policy set /c compression=none; $strake snapshot create kept; $strake put file /f; $strake rm /f`)
 	s.check(server.Stop())
 	s.sh(`$strake extract --drive data/drives/main --password-file password --to out
-		cmp file out/main/c/gone/new; test -d out/main/b; test ! -e out/main/b/gone`)
+		cmp file out/main/c/gone/new; test -d out/main/b; test ! -e out/main/b/gone`,
+		`^left out: main:/c .*compression=none.*quota of 1073741824 bytes`, `^left out: volume main .*trash`, `^left out: volume main .*its snapshots`)
 }
 
 // store is a working directory with a data directory, a password and a temporary directory.

@@ -42,6 +42,7 @@ type copier struct {
 	dest    *destination
 	v       *volume
 	content *content
+	foreign int64 // entries of v whose owner or group this user cannot set
 
 	batch      batch
 	batchBytes int64 // at which the batch is flushed
@@ -92,6 +93,7 @@ func (c *copier) copyVolume(ctx context.Context, v *volume) (err error) {
 	}
 	w.walk(ctx)
 	c.flush(ctx)
+	c.reportOmissions(ctx)
 	return c.content.blobs.Close()
 }
 
@@ -126,10 +128,12 @@ func (c *copier) notWritten(e *entry, err error) {
 
 // visit creates a directory, or adds a file to the batch unless the destination has it.
 func (c *copier) visit(ctx context.Context, e *entry) bool {
+	in, _ := c.v.inode(ctx, e.Ino) // finish reports the error, if the entry has to be copied
+	c.noteOmissions(e, &in)
 	var err error
 	if e.Type != fsapi.TypeDirectory {
 		f := &file{entry: *e, id: c.idOf(e)}
-		if err = c.plan(ctx, f); err != nil {
+		if err = c.plan(ctx, f, &in); err != nil {
 			c.advance(f, f.Size)
 		}
 	} else if p := c.pathOf(e); p != "/" {
@@ -149,8 +153,7 @@ func (c *copier) idOf(e *entry) string {
 }
 
 // plan decides whether to keep the existing file, to link to an earlier copy, or to copy the content.
-func (c *copier) plan(ctx context.Context, f *file) error {
-	in, _ := c.v.inode(ctx, f.Ino) // finish reports the error, if the file has to be copied
+func (c *copier) plan(ctx context.Context, f *file, in *inode) error {
 	record := objectmeta.Parse(in.xattrs[vfs.ObjectXattr])
 	_, f.ciphertext = record.PlainSize(&f.Attr)
 	s, err := c.dest.slot(c.pathOf(&f.entry))
@@ -160,7 +163,7 @@ func (c *copier) plan(ctx context.Context, f *file) error {
 	case s.existing == nil:
 	case s.holds(fsapi.TypeDirectory):
 		return errDirectory
-	case c.looksCopied(f, &in, s):
+	case c.looksCopied(f, in, s):
 		c.keep(f, s)
 		return nil
 	case !c.Overwrite && !f.mayEqual(s):

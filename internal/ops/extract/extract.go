@@ -48,6 +48,7 @@ type Event struct {
 	File     *api.Meta `json:"file,omitempty"`
 	Problem  *Finding  `json:"problem,omitempty"` // something was left out
 	Warning  *Finding  `json:"warning,omitempty"` // a file was copied, with a caveat
+	Omitted  *Finding  `json:"omitted,omitempty"` // something that an extraction never has, or not for this user
 }
 
 // Contents describes a volume.
@@ -74,7 +75,7 @@ type Finding struct {
 // Reason classifies a Finding.
 type Reason string
 
-// Attributes and ClientEncrypted are reasons for warnings. The others are reasons for problems.
+// Attributes and ClientEncrypted are reasons for warnings, and the last four for omissions. The others are reasons for problems.
 const (
 	Unreadable      Reason = "unreadable" // no copy of some content can be read
 	NoMetadata      Reason = "no_metadata"
@@ -82,6 +83,10 @@ const (
 	Unwritable      Reason = "unwritable"
 	Attributes      Reason = "attributes"
 	ClientEncrypted Reason = "sse_c"
+	Settings        Reason = "settings" // a storage policy, a quota or retention
+	Owners          Reason = "owners"
+	Trash           Reason = "trash"
+	Snapshots       Reason = "snapshots"
 )
 
 // Result sums up a run. Directories do not count as files.

@@ -137,8 +137,9 @@ func (v *volume) lookup(ctx context.Context, dir fsapi.Ino, name string) (a fsap
 // inode holds the metadata that is restored for a file.
 type inode struct {
 	fsapi.Attr
-	target string
-	xattrs map[string][]byte
+	target   string
+	xattrs   map[string][]byte
+	settings []string // see settingsOf
 }
 
 func (v *volume) inode(ctx context.Context, ino fsapi.Ino) (out inode, err error) {
@@ -148,6 +149,7 @@ func (v *volume) inode(ctx context.Context, ino fsapi.Ino) (out inode, err error
 			return err
 		}
 		out = inode{Attr: in.Attr, target: in.Target, xattrs: map[string][]byte{}}
+		out.settings = settingsOf(tx, in)
 		names, err := tx.Xattrs(ino)
 		for i := 0; i < len(names) && err == nil; i++ {
 			out.xattrs[names[i]], err = tx.Xattr(ino, names[i])
