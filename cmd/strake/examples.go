@@ -52,7 +52,7 @@ var examples = map[string][]string{
 	"put":            {"holiday.jpg /photos/", "*.jpg /photos/", "holiday /photos/2026", "- /backup/db.sql"},
 	"get":            {"/photos/holiday.jpg", "/photos ~/copy/", "/backup/db.sql -"},
 	"migrate": {
-		"/srv/old/ /archive", "--verify /home /backup", "s3:// --alias old --iam old-iam-info.zip",
+		"/srv/old/ /archive", "--strict /home /backup", "s3:// --alias old --iam old-iam-info.zip",
 		"s3://photos --from https://minio.example.org:9000 --keys-file minio.env",
 	},
 	"sync":          {"photos strake:/photos", "--delete strake:/photos /mnt/usb/photos"},

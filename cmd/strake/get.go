@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/client/transfer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 )
 
 type getCmd struct {
@@ -28,7 +29,7 @@ func (c *getCmd) Run(g *globals) error {
 	if n := len(c.To); n > 0 {
 		from, to = append(from, c.To[:n-1]...), c.To[n-1]
 	}
-	w := &get{r: g.remote(c.Volume), bar: newProgress(g), times: c.Times}
+	w := &get{r: g.remote(c.Volume), bar: newProgress(g), times: c.Times, many: len(from) > 1}
 	defer w.bar.clear()
 	if to == "-" {
 		return printFiles(g, w.r, from)
@@ -62,11 +63,35 @@ func (c *getCmd) Run(g *globals) error {
 			return err
 		}
 	}
+	if err := w.sync(g.ctx, to); err != nil {
+		return err
+	}
 	w.bar.clear()
 	if len(from) > 1 {
 		last = to
 	}
 	return errors.Join(g.out.done(map[string]any{"to": last, "bytes": w.bytes, "files": w.files}, "got %s, %s", last, size(w.bytes)), w.skipped.err())
+}
+
+// sync makes all that was written at the local path to durable.
+func (w *get) sync(ctx context.Context, to string) error {
+	if !w.created {
+		return nil
+	}
+	if fi, err := os.Stat(to); err != nil || !fi.IsDir() {
+		to = filepath.Dir(to)
+	}
+	var err error
+	if w.many {
+		err = transfer.NewLocal(to).Sync(ctx)
+	} else {
+		err = osfs.OS{}.SyncDir(to)
+	}
+	if errors.Is(err, os.ErrPermission) { // a drop folder can be written, but not opened
+		printWarning(fmt.Sprintf("a power cut may lose the new files: %v", err))
+		return nil
+	}
+	return err
 }
 
 // endsInSlash reports whether a local path ends in a separator, which on Windows is also a backslash.
@@ -79,6 +104,8 @@ type get struct {
 	times        bool
 	files, bytes int64
 	skipped      skippedFiles
+	many         bool // there is more than one file, so one syncfs(2) is cheaper than a sync of each
+	created      bool // a name was made, and not only a device written
 }
 
 // argument copies one source of the command line.
@@ -142,6 +169,7 @@ func (w *get) tree(ctx context.Context, p, to string, m api.Meta) error {
 		if was, serr := os.Lstat(to); serr == nil && was.Mode()&os.ModeSymlink != 0 {
 			err = os.Remove(to)
 		}
+		w.created = true
 		return errors.Join(err, os.Symlink(targetOf(m), to))
 	}
 	return fsapi.Errorf(fsapi.NotSupported, "%s is not a regular file: `strake sync` copies those, too", p)
@@ -151,6 +179,7 @@ func (w *get) dir(ctx context.Context, p, to string, m api.Meta) error {
 	if err := os.MkdirAll(to, 0o777); err != nil {
 		return err
 	}
+	w.created, w.many = true, true
 	var names transfer.Names
 	err := w.r.list(ctx, p, func(e api.Meta) error {
 		name := nameOf(e)
@@ -215,11 +244,15 @@ func (w *get) file(ctx context.Context, p, to string, m api.Meta) error {
 		return err
 	}
 	// Without a sync, a crash could persist the rename but not the content, and lose both versions of the file.
-	if _, err := os.Lstat(to); !errors.Is(err, os.ErrNotExist) {
-		if err := f.Sync(); err != nil {
-			return err
-		}
+	if _, err = os.Lstat(to); w.many && errors.Is(err, os.ErrNotExist) {
+		err = transfer.PrepareSync(f)
+	} else {
+		err = f.Sync()
 	}
+	if err != nil {
+		return err
+	}
+	w.created = true
 	if err := f.Close(); err != nil {
 		return err
 	}

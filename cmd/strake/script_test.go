@@ -97,6 +97,7 @@ func TestScripts(t *testing.T) {
 			e.Setenv("STRAKE_MACHINE_SYNC", "off") // a sync elsewhere on the machine must not reach these servers
 			e.Setenv("GOGC", os.Getenv("GOGC"))
 			e.Setenv("STRAKE_DATA", filepath.Join(dir, "d"))
+			e.Setenv("XDG_CACHE_HOME", filepath.Join(dir, "cache"))
 			e.Defer(func() { unmount(filepath.Join(e.WorkDir, "mnt")) })
 			e.Values["t"] = t
 			return nil

@@ -25,21 +25,43 @@ var errEmptyPath = fsapi.Errorf(fsapi.Invalid, "a path is empty: write . for the
 
 // copyFlags are those that migrate and sync share.
 type copyFlags struct {
-	Volume      string   `help:"Volume." short:"V"`
-	Verify      bool     `help:"Read everything back at the end, compare it in both directions, and say whether the source can be erased."`
-	VerifyOnly  bool     `help:"As --verify, but copy nothing."`
-	DryRun      bool     `help:"Change nothing; show what would be done."`
-	Checksum    bool     `help:"Compare content instead of size and modification time to find unchanged files."`
-	Exclude     []string `help:"Neither copy nor delete what matches this pattern, by the rules of rsync. May be repeated." placeholder:"PATTERN" sep:"none"`
-	ExcludeFrom []string `help:"Read such patterns from a file, one in each line; - is standard input. They come after those of --exclude." placeholder:"FILE" sep:"none"`
-	Workers     int      `help:"Number of directories and files, or S3 keys, to process concurrently." default:"8"`
+	Volume       string   `help:"Volume." short:"V"`
+	Verify       bool     `help:"Read everything back at the end, compare it in both directions, and say whether the source can be erased."`
+	VerifyOnly   bool     `help:"As --verify, but copy nothing."`
+	Strict       bool     `help:"As --verify, but exit with 3 unless the verdict is that the source can be erased."`
+	Update       bool     `help:"Leave files alone that are newer in the destination. For s3://, do not copy again what was deleted in Strake."`
+	ForgetMounts bool     `help:"Go on although a file system that an earlier run found mounted no longer is. Its files then count as deleted."`
+	DryRun       bool     `help:"Change nothing; show what would be done."`
+	Checksum     bool     `help:"Compare content instead of size and modification time to find unchanged files."`
+	Exclude      []string `help:"Neither copy nor delete what matches this pattern, by the rules of rsync. May be repeated." placeholder:"PATTERN" sep:"none"`
+	ExcludeFrom  []string `help:"Read such patterns from a file, one in each line; - is standard input. They come after those of --exclude." placeholder:"FILE" sep:"none"`
+	Workers      int      `help:"Number of directories and files, or S3 keys, to process concurrently." default:"8"`
 
-	inUse []string // directories in the sources that the server needs: erasing them would destroy the copy
+	inUse  []string // directories in the sources that the server needs: erasing them would destroy the copy
+	copied func()   // unless nil, is called when a copy has visited all files
+}
+
+// verifies reports whether the run ends with a verdict.
+func (f *copyFlags) verifies() bool { return f.Verify || f.Strict || f.VerifyOnly }
+
+// checkVerdict ends a run without failures. erasable is nil if nothing was verified.
+func (f *copyFlags) checkVerdict(g *globals, erasable *bool) error {
+	switch {
+	case erasable != nil && *erasable:
+	case f.Strict:
+		return errProblems
+	case erasable != nil && !f.DryRun && !g.JSON && !interactive(g):
+		printWarning("the exit code is 0, although the verdict does not clear the source: --strict makes it 3")
+	}
+	return nil
 }
 
 // options returns the transfer options, without the sources and the destination.
 func (f *copyFlags) options(remove bool) (transfer.Options, error) {
-	o := transfer.Options{Delete: remove, Checksum: f.Checksum, DryRun: f.DryRun || f.VerifyOnly, Workers: f.Workers, Exclude: &exclude.List{}}
+	o := transfer.Options{
+		Delete: remove, Checksum: f.Checksum, DryRun: f.DryRun || f.VerifyOnly, Workers: f.Workers, Exclude: &exclude.List{},
+		Update: f.Update, Backup: true,
+	}
 	for _, pattern := range f.Exclude {
 		if err := o.Exclude.Add(pattern); err != nil {
 			return o, fmt.Errorf("--exclude: %w", err)
@@ -95,6 +117,9 @@ func (c *migrateCmd) Run(g *globals) error {
 	if err := c.prepareUpload(g, &o, strings.TrimPrefix(c.Paths[n], remoteMark), c.Paths[:n]); err != nil {
 		return err
 	}
+	if _, err := c.loadState(&o); err != nil {
+		return err
+	}
 	if err = c.runWithJournal(g, o); errors.Is(err, errDeleteWanted) {
 		o.Delete = true
 		err = c.runWithJournal(g, o)
@@ -148,11 +173,7 @@ func (f *copyFlags) prepareUpload(g *globals, o *transfer.Options, dest string, 
 
 // openJournal opens the journal of this copy.
 func (c *migrateCmd) openJournal(o transfer.Options) (*transfer.Journal, error) {
-	what := o.Dest.String()
-	for _, s := range o.Sources {
-		what += "\n" + s.Tree.String() + "\n" + s.Into
-	}
-	name := c.Journal
+	what, name := describeCopy(&o), c.Journal
 	if name == "" {
 		cache, err := os.UserCacheDir()
 		if err != nil && !o.DryRun {
@@ -176,7 +197,7 @@ type syncCmd struct {
 	From string `arg:"" in:"volume,marked,echo" help:"Source directory: a local one, or strake:PATH in the volume."`
 	To   string `arg:"" in:"volume,marked,echo" help:"Destination directory: strake:PATH, or a local one."`
 	copyFlags
-	Delete bool `help:"Remove from the destination what the source does not have."`
+	Delete bool `help:"Remove from the destination what the source does not have, and keep no backups of replaced files."`
 }
 
 func (c *syncCmd) Run(g *globals) error {
@@ -200,10 +221,23 @@ func (c *syncCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
+	state, err := c.loadState(&o)
+	if err == nil && out && !o.DryRun {
+		err = os.MkdirAll(o.Dest.String(), 0o755)
+	}
+	if err != nil {
+		return err
+	}
+	o.LastRun, o.Backup = state.Synced, !c.Delete // --delete promises a destination that has only what the source has
+	c.copied = func() {
+		state.addMounts(&o) // an empty one has content now
+		state.Synced = time.Now()
+	}
+	defer state.save(&o)
 	return c.run(g, o)
 }
 
-// prepareDownload sets the source in the volume and the local destination in o, and creates the destination.
+// prepareDownload sets the source in the volume and the local destination in o.
 // Mounted volumes and the server's own directories in the destination are excluded, because --delete would empty
 // them.
 func (f *copyFlags) prepareDownload(g *globals, o *transfer.Options, from, dir string) error {
@@ -212,9 +246,6 @@ func (f *copyFlags) prepareDownload(g *globals, o *transfer.Options, from, dir s
 		return err
 	}
 	dir, err := filepath.Abs(dir)
-	if err == nil && !o.DryRun {
-		err = os.MkdirAll(dir, 0o755)
-	}
 	o.Dest = transfer.NewLocal(dir).Without(slices.Concat(volumeMounts(dir), within(dir, storeDirs(g)))...)
 	return err
 }
@@ -239,6 +270,9 @@ func (f *copyFlags) run(g *globals, o transfer.Options) error {
 		}); err != nil {
 			return err
 		}
+		if f.copied != nil {
+			f.copied()
+		}
 	}
 	rep := reportOf(run, f.DryRun, start)
 	if n := len(rep.paths(transfer.Leftover)); n > 0 && !o.DryRun && interactive(g) {
@@ -248,7 +282,7 @@ func (f *copyFlags) run(g *globals, o transfer.Options) error {
 			return errDeleteWanted
 		}
 	}
-	if f.VerifyOnly || f.Verify && !f.DryRun {
+	if f.VerifyOnly || f.verifies() && !f.DryRun {
 		if err := withProgress(g, o, run.Verify, func() (files, bytes, passed int64) {
 			return run.Verified.Load(), run.VerifiedBytes.Load(), 0
 		}); err != nil {
@@ -257,5 +291,9 @@ func (f *copyFlags) run(g *globals, o transfer.Options) error {
 		rep = reportOf(run, f.DryRun, start)
 		rep.judge(f.inUse)
 	}
-	return rep.finish(g)
+	rep.keepsEdits = o.Backup
+	if err := rep.finish(g); err != nil {
+		return err
+	}
+	return f.checkVerdict(g, rep.Erasable)
 }

@@ -38,9 +38,13 @@ type transferReport struct {
 
 	Differences []transferDifference `json:"differences"`
 	Replaced    []string             `json:"replaced"`
+	Backups     []string             `json:"backups,omitempty"`       // of those among Replaced that no trash keeps
+	Newer       []string             `json:"skipped_newer,omitempty"` // with --update
 	NotStored   []transferLoss       `json:"not_stored"`
 	Erasable    *bool                `json:"source_can_be_erased,omitempty"` // only after a verification
 	Verdict     string               `json:"verdict,omitempty"`              // likewise
+
+	keepsEdits bool // transfer.Options.Backup
 }
 
 type transferFailure struct {
@@ -62,13 +66,13 @@ type transferLoss struct {
 }
 
 func reportOf(run *transfer.Run, dry bool, start time.Time) *transferReport {
-	c := &run.Counts
+	c, edits := &run.Counts, run.Edits()
 	rep := &transferReport{
 		DryRun: dry, Files: c.Files.Load(), Bytes: c.Bytes.Load(), Dirs: c.Dirs.Load(), Links: c.Links.Load(), Other: c.Other.Load(),
 		Attrs: c.Attrs.Load(), Same: c.Same.Load(), SameBytes: c.SameBytes.Load(), Deleted: c.Deleted.Load(), Excluded: c.Excluded.Load(),
 		Verified: c.Verified.Load(), Failed: c.Failed.Load(), Seconds: time.Since(start).Seconds(),
 		Failures: []transferFailure{}, Differences: []transferDifference{}, NotStored: []transferLoss{},
-		Replaced: append([]string{}, run.Replaced()...),
+		Replaced: append([]string{}, edits.Replaced...), Backups: edits.Backups, Newer: edits.Skipped,
 	}
 	for _, f := range run.Failures() {
 		rep.Failures = append(rep.Failures, transferFailure{f.Path, f.Err.Error()})
@@ -166,10 +170,15 @@ func (r *transferReport) printNotes(w io.Writer) {
 	}
 	listPaths(w, "only in the destination, and left alone", r.paths(transfer.Extra))
 	if r.DryRun {
-		listPaths(w, "created or changed in Strake, and would be replaced", r.Replaced)
+		listPaths(w, "created or changed in the destination, and would be replaced", r.Replaced)
 	} else {
-		listPaths(w, "created or changed in Strake, and replaced (see strake trash list)", r.Replaced)
+		listPaths(w, "created or changed in the destination, and replaced", r.Replaced)
+		listPaths(w, "kept as", r.Backups)
+		if len(r.Backups) < len(r.Replaced) && r.keepsEdits {
+			fmt.Fprintln(w, "note: strake trash list shows the replaced files")
+		}
 	}
+	listPaths(w, "newer in the destination, and left alone", r.Newer)
 	for _, f := range r.Failures {
 		inert.Fprintf(w, "strake: %s: %s\n", f.Path, f.Error)
 	}

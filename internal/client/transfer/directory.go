@@ -100,10 +100,11 @@ func (c *copier) enter(ctx context.Context, dirs []*dirPair) (entered []*dirPair
 			c.announce("mkdir", d.to)
 			c.prepareChange(ctx, d.parent)
 		}
-		if d.old != nil {
-			c.noteReplaced(d.to, imported)
+		backup := ""
+		if d.old != nil && c.isEdit(d.entry, d.old, imported) {
+			backup = c.replaceEdit(ctx, d.to)
 		}
-		changes[i].Steps = c.can.mkdirSteps(d)
+		changes[i].Steps = c.can.mkdirSteps(d, backup)
 	}
 	c.apply(ctx, changes...)
 	for i, d := range dirs {

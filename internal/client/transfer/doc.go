@@ -13,6 +13,8 @@
 //   - Options.Delete removes a name only if the source's listing shows that it is
 //     gone. With a Journal, the file must also be imported: created by an earlier
 //     run, and with unchanged content since.
+//   - A file system that was mounted, and no longer is, does not count as deleted (mounts.go).
+//   - With Options.Backup, a file that was changed in the destination survives its replacement (edits.go).
 //
 // # Structure
 //

@@ -34,9 +34,11 @@ func (r *Run) classifyExtras(ctx context.Context, v visitor, old *Entry, found f
 	return leftover
 }
 
-// ignores reports whether a name in the destination must be left alone, because it is excluded or an upload in
-// progress.
-func (r *Run) ignores(old *Entry) bool { return r.excludes(old.Path, old) || Unfinished(old.Name()) }
+// ignores reports whether a name in the destination must be left alone, because it is excluded, an upload in
+// progress, or the backup of an edit.
+func (r *Run) ignores(old *Entry) bool {
+	return r.excludes(old.Path, old) || Unfinished(old.Name()) || isBackup(old.Name())
+}
 
 // extra implements visitor. It always removes the temporary files of interrupted runs, and other names only with
 // Options.Delete.

@@ -57,10 +57,8 @@ func (c *copier) create(ctx context.Context, in *inode) error {
 	}
 	c.announceLinks(ctx, in.names[1:])
 	e := in.entry
+	c.replaceEdits(ctx, in.names)
 	for i := range in.names {
-		if in.names[i].exists {
-			c.noteReplaced(in.names[i].to(), in.names[i].imported)
-		}
 		// The record precedes the change. If the old file has the same size and time, a run after a crash could
 		// not tell whether it was replaced, so the record must not vouch for its content.
 		c.o.Journal.add(in.names[i].to(), e, true, in.names[i].match == contentDiffers)

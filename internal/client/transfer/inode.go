@@ -35,9 +35,11 @@ type destName struct {
 	old      *Entry // set only if the file may be kept, but needs a comparison of content or new attributes
 	id       FileID
 	match    contentMatch
-	exists   bool // the destination has the name
-	shared   bool // its file has other hard links
-	imported bool // an earlier run created that file
+	exists   bool   // the destination has the name
+	shared   bool   // its file has other hard links
+	imported bool   // an earlier run created that file
+	edit     bool   // see edits.go
+	backup   string // the path to which that file is renamed before it is replaced, or ""
 }
 
 func (n *destName) to() string { return join(n.dir.to, n.base) }
@@ -52,6 +54,9 @@ func (c *copier) file(ctx context.Context, d *dirPair, e, old *Entry) {
 		}
 		return
 	}
+	if c.skipsNewer(e, old) {
+		return
+	}
 	if old.isDir() {
 		if !c.removeDir(ctx, d, old) {
 			return
@@ -64,6 +69,7 @@ func (c *copier) file(ctx context.Context, d *dirPair, e, old *Entry) {
 		n.id = old.ID
 		n.shared = old.Nlink > 1
 		n.imported = imported
+		n.edit = c.isEdit(e, old, imported)
 		n.match = c.quickCheck(e, old, known)
 		if n.match == contentUnknown || n.match == contentSame && len(c.can.attrsDiffer(e, old)) > 0 {
 			n.old = old
@@ -208,10 +214,8 @@ func (c *copier) reuse(ctx context.Context, in *inode, kept *destName) {
 		if !stays {
 			links = append(links, n)
 		}
-		if n.exists && n.match == contentDiffers {
-			c.noteReplaced(n.to(), n.imported)
-		}
 	}
+	c.replaceEdits(ctx, links)
 	c.announceLinks(ctx, links)
 	same := len(in.names) - len(links)
 	if len(plan.all()) > 0 {

@@ -20,6 +20,7 @@ type Local struct {
 	name   string   // as it was given
 	root   string   // without symlinks
 	hidden []string // see Without
+	mounts []string // see Expecting
 }
 
 var _ Tree = (*Local)(nil)
@@ -27,8 +28,10 @@ var _ Tree = (*Local)(nil)
 // NewLocal returns the tree below dir, which may be a symlink to a directory.
 func NewLocal(dir string) *Local {
 	root, err := filepath.EvalSymlinks(dir)
-	if err != nil { // the first use of the tree reports the error
-		root = dir
+	if err != nil { // the first use of the tree reports the error, unless the directory is created before
+		if root = dir; filepath.Dir(dir) != dir {
+			root = filepath.Join(NewLocal(filepath.Dir(dir)).root, filepath.Base(dir))
+		}
 	}
 	return &Local{name: dir, root: root}
 }
@@ -36,7 +39,7 @@ func NewLocal(dir string) *Local {
 // Without returns a copy of the tree that hides some paths, such as mounts of volumes. They must be absolute and
 // free of symlinks. They are not listed, and the directories that contain them cannot be removed.
 func (l *Local) Without(names ...string) *Local {
-	return &Local{l.name, l.root, slices.Concat(l.hidden, names)}
+	return &Local{l.name, l.root, slices.Concat(l.hidden, names), l.mounts}
 }
 
 // String implements Tree.
@@ -81,7 +84,10 @@ func (l *Local) List(_ context.Context, dir string) iter.Seq2[*Entry, error] {
 				continue
 			}
 			e, err := l.stat(p)
-			if errors.Is(err, fsapi.NotExist) { // removed meanwhile
+			missing := errors.Is(err, fsapi.NotExist) || err == nil && !e.isDir()
+			if unmounted := l.checkMount(p, missing); unmounted != nil {
+				e, err = &Entry{}, unmounted
+			} else if errors.Is(err, fsapi.NotExist) { // removed meanwhile
 				continue
 			}
 			e.Path, e.Err = p, err
@@ -107,9 +113,13 @@ func (l *Local) names(dir string) ([]string, error) {
 	}
 	defer d.Close()
 	names, err := d.Readdirnames(-1)
+	if err == nil {
+		err = l.checkMount(dir, false) // its parent may have been listed hours ago
+	}
 	if err != nil {
 		return nil, err
 	}
+	names = append(names, l.namesOfMounts(dir)...)
 	slices.Sort(names)
 	return slices.Compact(names), nil // NFS may repeat a name of a directory that changes
 }
@@ -121,6 +131,9 @@ func (l *Local) Stat(_ context.Context, p string) (*Entry, error) {
 	}
 	return l.stat(p)
 }
+
+// HasTrash implements Tree.
+func (l *Local) HasTrash(context.Context, string) bool { return false }
 
 // opTexts describes each operation in error messages.
 var opTexts = [...]string{
@@ -200,7 +213,7 @@ func (l *Local) create(name string, s *Step) error {
 			if _, err := f.Write(s.Data); err != nil {
 				return bare(err)
 			}
-			return syncSmallFile(f)
+			return PrepareSync(f)
 		})
 	}
 	return mknod(name, s.Entry)

@@ -265,8 +265,8 @@ func SetMtime(name string, t time.Time) error {
 	return nil
 }
 
-// syncSmallFile does nothing, because Sync covers all files with one syncfs(2).
-func syncSmallFile(*os.File) error { return nil }
+// PrepareSync makes Local.Sync cover a new file. On Linux it does nothing, because Sync covers all files with one syncfs(2).
+func PrepareSync(*os.File) error { return nil }
 
 // Sync implements Tree.
 func (l *Local) Sync(context.Context) error {

@@ -16,9 +16,9 @@ func inodeOf(fi fs.FileInfo) (id FileID, nlink uint32) {
 	return FileID{uint64(st.Dev), st.Ino}, uint32(st.Nlink)
 }
 
-// syncSmallFile writes a file to the disk, since there is no syncfs(2) to do so later. It leaves the disk's cache to
+// PrepareSync writes a file to the disk, since there is no syncfs(2) to do so later. It leaves the disk's cache to
 // Sync: on macOS, File.Sync would issue a slow F_FULLFSYNC for each file.
-func syncSmallFile(f *os.File) error {
+func PrepareSync(f *os.File) error {
 	for {
 		if err := syscall.Fsync(int(f.Fd())); !errors.Is(err, syscall.EINTR) {
 			return err

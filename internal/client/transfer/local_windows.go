@@ -9,7 +9,8 @@ import (
 // inodeOf reports no hard links, because Windows gives the link count only for an open file.
 func inodeOf(fs.FileInfo) (id FileID, nlink uint32) { return FileID{}, 1 }
 
-func syncSmallFile(f *os.File) error { return bare(f.Sync()) }
+// PrepareSync syncs a new file, which Local.Sync cannot do later.
+func PrepareSync(f *os.File) error { return bare(f.Sync()) }
 
 // Sync implements Tree. The copied files have been synced one by one. Their final names become durable when Windows
 // writes them back, because only an administrator may flush a volume.

@@ -102,9 +102,9 @@ func (d *dirPair) hasDefaultACL() bool {
 }
 
 // mkdirSteps returns the steps that create d without inherited ACLs. copier.release sets its attributes later.
-func (c *Capabilities) mkdirSteps(d *dirPair) (steps []Step) {
+func (c *Capabilities) mkdirSteps(d *dirPair, backup string) (steps []Step) {
 	if d.old != nil {
-		steps = append(steps, Step{Op: OpRemove, Path: d.to})
+		steps = append(steps, vacateStep(d.to, backup))
 	}
 	steps = append(steps, Step{Op: OpCreate, Path: d.to, Entry: d.entry})
 	if keepsXattrs && c.storesXattr(defaultACL) && (d.parent == nil || d.parent.hasDefaultACL()) {
@@ -125,6 +125,9 @@ func (c *Capabilities) finishSteps(temp string, e *Entry, names []destName) (ste
 		steps, plan.mode = append(steps, plan.mode...), nil
 	}
 	steps = append(steps, linkSteps(temp, names[1:])...)
+	if names[0].backup != "" {
+		steps = append(steps, vacateStep(to, names[0].backup))
+	}
 	if temp != to {
 		steps = append(steps, Step{Op: OpRename, Path: temp, Name: to})
 	}
@@ -139,7 +142,7 @@ func (c *Capabilities) finishSteps(temp string, e *Entry, names []destName) (ste
 func linkSteps(p string, names []destName) (steps []Step) {
 	for i := range names {
 		if names[i].exists {
-			steps = append(steps, Step{Op: OpRemove, Path: names[i].to()})
+			steps = append(steps, vacateStep(names[i].to(), names[i].backup))
 		}
 		steps = append(steps, Step{Op: OpLink, Path: p, Name: names[i].to()})
 	}

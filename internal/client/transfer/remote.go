@@ -133,7 +133,16 @@ func (r *Remote) Capabilities(ctx context.Context) Capabilities {
 	return can
 }
 
-// Above implements Tree.
+// HasTrash implements Tree. The versions of a bucket count as a trash.
+func (r *Remote) HasTrash(ctx context.Context, p string) bool {
+	if e, err := r.Stat(ctx, p); err != nil || e.Type == fsapi.TypeSymlink { // the route would follow it
+		p = path.Dir(p)
+	}
+	rights, err := client.InvokeAt(ctx, r.c, apiv1.FileRights, r.at(p), apiv1.VolumeQuery{Volume: r.volume})
+	return err == nil && (rights.Keeps == "trash" || rights.Keeps == "versions")
+}
+
+// Ancestors implements Tree.
 func (r *Remote) Ancestors(ctx context.Context) (list []Fingerprint, err error) {
 	for at := r.root; ; at = path.Dir(at) {
 		m, err := NewRemote(r.c, r.volume, at).meta(ctx, "")

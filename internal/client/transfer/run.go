@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/client/exclude"
@@ -44,6 +45,12 @@ type Options struct {
 	Exclude  *exclude.List // by path in the destination: neither copied, compared nor deleted; may be nil
 	Workers  int           // default: 8
 	Journal  *Journal      // may be nil
+
+	Update bool // leave regular files alone that are newer than their source
+	Backup bool // rename an edit instead of replacing it, unless a trash keeps it (see edits.go)
+	// LastRun is when the previous run ended, or zero. Without a Journal, a file that has changed since is an edit.
+	LastRun time.Time
+
 	// OnChange is called for each action, including those that a DryRun skips. Calls are serialized. May be nil.
 	OnChange func(action, path string)
 }
@@ -91,7 +98,7 @@ type Run struct {
 	failures    []Failure           // guarded by mu
 	failed      map[uint64]struct{} // path hashes of all failures, even beyond maxFailures; guarded by mu
 	differences []Difference        // guarded by mu
-	replaced    []string            // guarded by mu
+	edits       Edits               // guarded by mu
 	losses      map[string]Loss     // by What; guarded by mu
 }
 
@@ -216,23 +223,6 @@ func (r *Run) recordDifference(p string, k Kind) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.differences = append(r.differences, Difference{cmp.Or(p, "."), k})
-}
-
-// Replaced returns the sorted paths at which Copy overwrote a file that no earlier run imported, or that was
-// changed since its import. It is empty without a Journal.
-func (r *Run) Replaced() []string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return slices.Sorted(slices.Values(r.replaced))
-}
-
-// noteReplaced must be called for each name whose existing file is overwritten.
-func (r *Run) noteReplaced(to string, imported bool) {
-	if r.o.Journal != nil && !imported {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.replaced = append(r.replaced, to)
-	}
 }
 
 func (r *Run) announce(action, p string) {

@@ -75,6 +75,8 @@ type Tree interface {
 
 	// Capabilities reports what the caller can store. A feature that cannot be probed is assumed to work.
 	Capabilities(ctx context.Context) Capabilities
+	// HasTrash reports whether the file at path is known to be kept if it is replaced.
+	HasTrash(ctx context.Context, path string) bool
 	// Apply carries out the steps of each change in order, until one fails.
 	// Changes must not depend on each other.
 	Apply(ctx context.Context, changes ...*Change)
