@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/strakefs/strake/internal/client"
@@ -15,6 +16,7 @@ import (
 	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/textfile"
 )
 
 // migrateS3Flags are the flags of strake migrate that only buckets have.
@@ -47,6 +49,12 @@ func (c *migrateCmd) buckets(g *globals) error {
 	if o.Report = spool.add; !g.JSON {
 		o.Report, o.OnChange = screen.finding, func(action, what string) { screen.line(g.out.w, action+" "+what) }
 	}
+	o.KeepDeleted = func() bool { return c.Update }
+	if !c.Update && !c.Overwrite && !c.DryRun && interactive(g) {
+		o.KeepDeleted = sync.OnceValue(func() bool {
+			return !screen.ask(g, "Objects that an earlier run copied have since been deleted in Strake. Copy them again?")
+		})
+	}
 	run, err := s3migrate.Open(g.ctx, o)
 	if err != nil {
 		return withTrustHint(err)
@@ -58,7 +66,7 @@ func (c *migrateCmd) buckets(g *globals) error {
 	}
 	rep.count(run, time.Since(screen.start))
 	failures := rep.Failed + int64(leftOut)
-	if c.Verify {
+	if c.verifies() {
 		rep.judge(failures, len(o.Buckets) == 0, c.IAM != "")
 		if *rep.Erasable && run.MayHideKeys() {
 			rep.verdict += " But first copy any key a/b that your clients wrote beside a key a: MinIO does not list those."
@@ -72,7 +80,7 @@ func (c *migrateCmd) buckets(g *globals) error {
 	if failures > 0 {
 		return fsapi.Errorf(fsapi.Other, "the migration is not complete: see the %s above", number(failures, "error"))
 	}
-	return nil
+	return c.checkVerdict(g, rep.Erasable)
 }
 
 // copyAll imports the users, whom bucket policies may name, and then the buckets.
@@ -110,12 +118,12 @@ func withTrustHint(err error) error {
 }
 
 func (c *migrateCmd) bucketOptions(g *globals) (o s3migrate.Options, err error) {
-	o = s3migrate.Options{Workers: c.Workers, DryRun: c.DryRun, Verify: c.Verify, Overwrite: c.Overwrite, Delete: c.Delete, Quotas: bucketQuotas{g}}
+	o = s3migrate.Options{Workers: c.Workers, DryRun: c.DryRun, Verify: c.verifies(), Overwrite: c.Overwrite, Delete: c.Delete, Quotas: bucketQuotas{g}}
 	if (c.Replace || c.RootUser != "") && c.IAM == "" {
 		return o, fsapi.Errorf(fsapi.Invalid, "--replace and --root-user are for the users of --iam FILE; --overwrite replaces objects and settings")
 	}
-	if c.Volume != "" || c.Checksum || c.Journal != "" || c.VerifyOnly || len(c.Exclude)+len(c.ExcludeFrom) > 0 {
-		return o, fsapi.Errorf(fsapi.Invalid, "--volume, --checksum, --journal, --verify-only and --exclude are for local directories; "+
+	if c.Volume != "" || c.Checksum || c.Journal != "" || c.VerifyOnly || c.ForgetMounts || len(c.Exclude)+len(c.ExcludeFrom) > 0 {
+		return o, fsapi.Errorf(fsapi.Invalid, "--volume, --checksum, --journal, --verify-only, --forget-mounts and --exclude are for local directories; "+
 			"a bucket goes to the volume of its name, if there is one")
 	}
 	for _, p := range c.Paths {
@@ -149,7 +157,7 @@ func (c *migrateS3Flags) source() (s3migrate.Server, error) {
 
 // rootsWith returns the system's certificates and those of a PEM file.
 func rootsWith(file string) (*x509.CertPool, error) {
-	pem, err := os.ReadFile(file)
+	pem, err := textfile.Read(file)
 	if err != nil {
 		return nil, err
 	}
@@ -157,7 +165,7 @@ func rootsWith(file string) (*x509.CertPool, error) {
 	if err != nil {
 		roots = x509.NewCertPool()
 	}
-	if !roots.AppendCertsFromPEM(pem) {
+	if !roots.AppendCertsFromPEM(textfile.Decode(pem)) {
 		return nil, fsapi.Errorf(fsapi.Invalid, "%s has no PEM certificate", file)
 	}
 	return roots, nil

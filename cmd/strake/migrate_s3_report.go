@@ -142,6 +142,13 @@ func (s *bucketScreen) line(w io.Writer, text string) {
 	inert.Fprintf(w, "%s\n", text)
 }
 
+func (s *bucketScreen) ask(g *globals, question string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.bar.clear()
+	return askYesNo(g, question)
+}
+
 func (s *bucketScreen) finding(f s3migrate.Finding) {
 	text := "note: "
 	if f.Failed {

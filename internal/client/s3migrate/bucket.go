@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -23,12 +24,15 @@ type bucketCopy struct {
 
 	exists        bool // Strake has the bucket; after open, false only in a dry run
 	encrypted     bool
+	replaces      bool // the target has the objects of another bucket at this address, which the user wants deleted
 	state         s3import.State
-	hasForeign    bool // the target has objects that were not imported; known after copyKeys
+	hasForeign    bool      // the target has objects that were not imported; known after copyKeys
+	newest        time.Time // the date of the newest version that the source has listed
 	shadows       shadowTracker
 	directoryKeys []string // keys that the source has turned into directories; see paths.go
 
 	incomplete     atomic.Bool // a key has failed
+	missed         atomic.Bool // a version that can be copied may be missing in the target
 	stale          atomic.Bool // the target keeps a version that the source does not have
 	slashesChecked atomic.Bool
 	noted          sync.Map // texts that reportOnce has reported
@@ -78,9 +82,11 @@ func (b *bucketCopy) do(ctx context.Context) error {
 		return err
 	}
 	b.copyUrgentSettings(ctx)
+	start := time.Now()
 	if err := b.copyKeys(ctx); err != nil {
 		return err
 	}
+	b.recordProgress(start)
 	if err := b.copySettings(ctx); err != nil {
 		return err
 	}
@@ -114,6 +120,9 @@ func (b *bucketCopy) prepare(ctx context.Context) error {
 	}
 	b.from.fetchTags = !b.from.minio || b.run.o.Verify // other servers do not count tags in a HEAD
 	if err := b.open(ctx); err != nil {
+		return err
+	}
+	if err := b.checkSameBucket(ctx); err != nil {
 		return err
 	}
 	if err := b.bindToSource(ctx); err != nil || !b.from.versioned {
@@ -183,6 +192,11 @@ func (b *bucketCopy) copyEach(ctx context.Context, each func(context.Context, fu
 	workers.SetLimit(b.run.o.Workers)
 	err := each(ctx, func(k *keyCopy) {
 		k.added, k.fresh = map[string]bool{}, !b.exists
+		for _, v := range k.source {
+			if v.Modified.After(b.newest) {
+				b.newest = v.Modified
+			}
+		}
 		workers.Go(func() error { return k.do(ctx) })
 	})
 	if werr := workers.Wait(); werr != nil {

@@ -15,9 +15,11 @@ import (
 
 // Entries of s3import.State.Settings that describe the migration itself instead of a bucket setting.
 const (
-	sourceRecord  = "source" // the source of the last run
-	keyRecord     = "key"    // the fingerprint of that run's access key
-	createdRecord = "made"   // set if a run created the bucket
+	sourceRecord  = "source"   // the source of the last run
+	keyRecord     = "key"      // the fingerprint of that run's access key
+	createdRecord = "made"     // set if a run created the bucket
+	copiedRecord  = "copied"   // see recordProgress
+	siblingRecord = "siblings" // see Run.siblings
 )
 
 func (b *bucketCopy) keyFingerprint() string { return fingerprint([]byte(b.run.o.Source.AccessKey)) }
@@ -34,6 +36,10 @@ func (b *bucketCopy) bindToSource(ctx context.Context) error {
 	if b.state.Settings == nil {
 		b.state.Settings = map[string]string{}
 	}
+	if b.replaces {
+		delete(b.state.Settings, copiedRecord)
+	}
+	b.state.Settings[siblingRecord] = b.run.siblings(b.from.name)
 	b.state.Created, b.state.Copying = b.from.created, true
 	b.state.Settings[sourceRecord], b.state.Settings[keyRecord] = b.to.source, b.keyFingerprint()
 	return b.saveState(ctx)
@@ -144,6 +150,11 @@ func (b *bucketCopy) retire(ctx context.Context) error {
 	}
 	if len(b.run.o.Buckets) == 0 && !sameKey && b.state.Settings[keyRecord] != "" {
 		b.fail("", fmt.Errorf("it was copied with another access key, and may be of another tenant or server at this address: "+
+			"it is kept; to delete it, name it as s3://%s", b.from.name))
+		return nil
+	}
+	if len(b.run.o.Buckets) == 0 && !b.run.hasSibling(b.state.Settings[siblingRecord]) {
+		b.fail("", fmt.Errorf("the source has none of the buckets that it had then, and may be another server at this address: "+
 			"it is kept; to delete it, name it as s3://%s", b.from.name))
 		return nil
 	}

@@ -15,6 +15,7 @@
 //   - Strake labels each imported version with its source. Versions and settings that clients wrote in Strake
 //     are replaced only with Options.Overwrite.
 //   - An imported version that is missing from the source's listing is deleted only if a GET confirms that it
-//     is gone.
+//     is gone, and only if the source is the one that it came from (identity.go).
+//   - No older version is served in place of one that could not be read.
 //   - An Object Lock in the target is never weakened.
 package s3migrate

@@ -22,9 +22,11 @@ type keyCopy struct {
 	target []s3import.Version
 	fresh  bool // source and target come from a lookup of this key, not from the listings
 
-	unreadable []string        // IDs of the versions that need an SSE-C key
-	eventHeld  []string        // ids of the versions with an event hold
-	added      map[string]bool // IDs of the versions that any attempt has added
+	unreadable   []string        // IDs of the versions that need an SSE-C key
+	eventHeld    []string        // ids of the versions with an event hold
+	added        map[string]bool // IDs of the versions that any attempt has added
+	deleted      map[string]bool // see withoutDeleted; nil before the first attempt
+	keepsDeleted bool
 }
 
 // errNeedLookup requests another attempt, after a fresh lookup of the key.
@@ -61,6 +63,9 @@ func (k *keyCopy) do(ctx context.Context) error {
 		k.fail(k.key, fmt.Errorf("version %s: %w", id, errEventHold))
 	}
 	if err != nil {
+		if !errors.Is(err, errConflict) {
+			k.missed.Store(true)
+		}
 		k.failKey(k.key, err)
 	}
 	return nil
@@ -85,7 +90,8 @@ func (k *keyCopy) attempt(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p, err := newPlan(source, k.target, k.run.o.Overwrite)
+	overwrite := k.run.o.Overwrite && len(k.unreadable) == 0 // what a client wrote may be the only copy of an unreadable version
+	p, err := newPlan(k.withoutDeleted(source), k.target, overwrite)
 	if !k.fresh && (err != nil || p.removes()) { // the listings differ in age, and perhaps in order
 		return errNeedLookup
 	}
@@ -98,8 +104,8 @@ func (k *keyCopy) attempt(ctx context.Context) error {
 	return k.verify(ctx, &p)
 }
 
-// readableVersions returns the source's versions with their headers, tags and locks, except those that use
-// SSE-C.
+// readableVersions returns the source's versions with their headers, tags and locks. Those that use SSE-C are left
+// out, or replaced by delete markers.
 func (k *keyCopy) readableVersions(ctx context.Context) (list []version, err error) {
 	k.unreadable, k.eventHeld = nil, nil
 	for _, v := range k.source {
@@ -109,6 +115,9 @@ func (k *keyCopy) readableVersions(ctx context.Context) (list []version, err err
 		switch {
 		case errors.Is(err, errUnreadable):
 			k.unreadable, err = append(k.unreadable, v.ID), nil
+			if k.needsStandIn(v.ID) {
+				list = append(list, version{Version: s3import.Version{ID: v.ID, Modified: v.Modified, Marker: true}})
+			}
 			continue
 		case err != nil:
 			return nil, fmt.Errorf("version %s: %w", v.ID, err)
@@ -131,6 +140,13 @@ func (k *keyCopy) readableVersions(ctx context.Context) (list []version, err err
 		list = append(list, v)
 	}
 	return list, nil
+}
+
+// needsStandIn reports whether a delete marker takes the place of an unreadable version, so that Strake does not serve an
+// older one as the current. A key that a client has written, as by copying it with its customer key, needs no new one.
+func (k *keyCopy) needsStandIn(id string) bool {
+	has := slices.ContainsFunc(k.target, func(v s3import.Version) bool { return v.ID == id && v.Marker && v.Imported })
+	return k.from.versioned && (has || !slices.ContainsFunc(k.target, isForeign))
 }
 
 func (k *keyCopy) apply(ctx context.Context, p *plan) error {
@@ -183,6 +199,10 @@ func (k *keyCopy) add(ctx context.Context, v *version, after string) (err error)
 		return err
 	}
 	k.added[v.ID] = true
+	if k.deleted[v.ID] {
+		k.note(k.key, "version %s is older than the last run, so it was probably deleted in Strake: it is copied again, "+
+			"which --update prevents", v.ID)
+	}
 	if v.Marker {
 		k.run.Markers.Add(1)
 	} else {
@@ -223,9 +243,9 @@ func (k *keyCopy) update(ctx context.Context, p *versionPair) error {
 }
 
 // removeStale removes a version that the source does not list, unless it is locked. For an imported version, the
-// source must confirm the deletion.
+// source must confirm the deletion, or have replaced it by an unreadable one.
 func (k *keyCopy) removeStale(ctx context.Context, v s3import.Version) error {
-	if v.Imported {
+	if v.Imported && !slices.Contains(k.unreadable, v.ID) {
 		gone, err := k.from.gone(ctx, k.key, v.ID)
 		if err != nil {
 			return err

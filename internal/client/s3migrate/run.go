@@ -30,6 +30,9 @@ type Options struct {
 	Verify    bool // read every version from both sides and compare; every difference that remains is reported
 	Overwrite bool // replace what clients have written to Strake, at keys that the source has
 	Delete    bool // remove the imported objects of buckets that the source has deleted
+	// KeepDeleted is asked whether a version that an earlier run copied, and that Strake no longer has, stays deleted.
+	// It is called concurrently. If it is nil, the version is copied again. Either way it is reported.
+	KeepDeleted func() bool
 
 	Quotas Quotas // nil: quotas are not read
 	// Report gets each finding, and OnChange each action of a dry run. They are not called concurrently. Both may be nil.
@@ -78,7 +81,8 @@ type Run struct {
 	o       Options
 	from    *endpoint
 	buckets []*sourceBucket
-	missing map[string]error // the source's error for each of Options.Buckets that it lacks
+	listed  map[string]time.Time // the creation dates of all buckets that the source lists
+	missing map[string]error     // the source's error for each of Options.Buckets that it lacks
 
 	mu    sync.Mutex // serializes Report and OnChange
 	noted sync.Map
@@ -120,6 +124,7 @@ func (r *Run) findBuckets(ctx context.Context) error {
 	if err != nil && (len(r.o.Buckets) == 0 || responseOf(err).Code != "AccessDenied") { // a key may be good for some buckets only
 		return err
 	}
+	r.listed = created
 	names := slices.Compact(slices.Sorted(slices.Values(r.o.Buckets)))
 	if len(names) == 0 {
 		names = slices.Sorted(maps.Keys(created))

@@ -164,7 +164,7 @@ func TestImportCatchesUp(t *testing.T) {
 	from.put("nulls", "6")
 	m.run(s3migrate.Options{}, 0)
 	m.to.drop("nulls", middle)
-	m.run(s3migrate.Options{}, 0)
+	m.run(s3migrate.Options{}, 0, "probably deleted in Strake")
 	m.equal()
 	if run := m.run(s3migrate.Options{}, 0); run.Versions.Load()+run.Markers.Load()+run.Updated.Load()+run.Deleted.Load() != 0 {
 		t.Fatal("a run without changes at the source changes something")

@@ -143,7 +143,9 @@ func TestImportOfDeletedBucket(t *testing.T) {
 		m.run(s3migrate.Options{Delete: true}, 1, "no bucket at all")
 		m.to.wantClass(2, "HEAD", "/box/a", "")
 		m.from.wantClass(2, "PUT", "/other", "")
-		m.run(s3migrate.Options{Delete: true, Verify: true}, 0)
+		m.run(s3migrate.Options{Delete: true}, 1, "another server at this address")
+		m.to.wantClass(2, "HEAD", "/box/a", "")
+		m.run(s3migrate.Options{Delete: true, Verify: true, Buckets: []string{"box"}}, 0)
 		m.to.wantClass(2, "HEAD", "/ours", "")
 		if own {
 			m.to.wantClass(2, "HEAD", "/box/own", "")
@@ -185,6 +187,11 @@ func TestImportOfBucketThatWasMadeAgain(t *testing.T) {
 	m.from.wantClass(2, "DELETE", "/box", "")
 	m.from.wantClass(2, "PUT", "/box", "")
 	m.from.put("a", "new")
+	m.run(s3migrate.Options{Delete: true}, 1, "another bucket of this name")
+	if got := m.to.get("a"); got != "old" {
+		t.Fatal(got)
+	}
+	m.run(s3migrate.Options{Delete: true, Buckets: []string{"box"}}, 0)
 	for range 2 {
 		m.run(s3migrate.Options{Verify: true}, 0)
 	}

@@ -1,0 +1,80 @@
+package s3
+
+import (
+	"crypto/md5"
+	"encoding/base64"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"github.com/strakefs/strake/internal/client/s3migrate"
+)
+
+func TestImportNoticesDeletionsInStrake(t *testing.T) {
+	m := newMigration(t)
+	m.from.put("deleted", "x")
+	m.from.put("stays", "x")
+	m.run(s3migrate.Options{}, 0)
+	m.to.drop("deleted", nil)
+	keep := func() bool { return true }
+	m.run(s3migrate.Options{KeepDeleted: keep}, 0, "false deleted: ", "it is not copied")
+	m.run(s3migrate.Options{KeepDeleted: keep, Verify: true}, 1, "true deleted: ")
+	m.to.wantClass(4, "HEAD", "/box/deleted", "")
+	m.run(s3migrate.Options{}, 0, "false deleted: ", "it is copied again")
+	m.equal()
+}
+
+func TestImportServesNoOlderVersionForSSEC(t *testing.T) {
+	for _, versioned := range []bool{false, true} {
+		m := newMigration(t)
+		if versioned {
+			m.from.versioning("Enabled")
+		}
+		old := m.from.put("secret", "old").VersionId
+		m.run(s3migrate.Options{}, 0)
+		key := make([]byte, 32)
+		sum := md5.Sum(key)
+		_, err := m.from.PutObject(t.Context(), &s3.PutObjectInput{
+			Bucket: aws.String("box"), Key: aws.String("secret"), Body: strings.NewReader("new"), SSECustomerAlgorithm: aws.String("AES256"),
+			SSECustomerKey: aws.String(base64.StdEncoding.EncodeToString(key)), SSECustomerKeyMD5: aws.String(base64.StdEncoding.EncodeToString(sum[:])),
+		})
+		must(t, err)
+		for range 2 {
+			m.run(s3migrate.Options{Verify: true}, 1, "customer key")
+			m.to.wantClass(4, "GET", "/box/secret", "")
+		}
+		if versioned {
+			m.to.wantClass(2, "GET", "/box/secret?versionId="+*old, "")
+		}
+		m.to.put("secret", "copied by hand")
+		if m.run(s3migrate.Options{Overwrite: true}, 1, "customer key"); m.to.get("secret") != "copied by hand" {
+			t.Error("the object that a client copied is hidden")
+		}
+	}
+}
+
+// A source is recognized by its other buckets. A new creation date alone does not make it another.
+func TestImportRecognizesItsSource(t *testing.T) {
+	m := newMigration(t)
+	m.from.put("a", "x")
+	m.from.wantClass(2, "PUT", "/second", "")
+	m.run(s3migrate.Options{}, 0)
+	m.from.wantClass(2, "DELETE", "/second", "")
+	m.run(s3migrate.Options{Delete: true}, 0)
+	m.to.wantClass(4, "HEAD", "/second", "")
+
+	redated := func(w http.ResponseWriter, r *http.Request) bool {
+		if r.URL.Path == "/" {
+			w.Write([]byte("<ListAllMyBucketsResult><Buckets><Bucket><Name>box</Name><CreationDate>2040-01-01T00:00:00Z</CreationDate>" +
+				"</Bucket></Buckets></ListAllMyBucketsResult>"))
+		}
+		return r.URL.Path == "/"
+	}
+	m.fromFilter.Store(&redated)
+	m.from.put("b", "y")
+	m.run(s3migrate.Options{}, 0)
+	m.equal()
+}
