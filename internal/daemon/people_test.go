@@ -235,7 +235,7 @@ func TestRoutesRefuseMembers(t *testing.T) {
 	t.Parallel()
 	f := newFamily(t)
 	own := []string{
-		"/v1/me", "/v1/password", "/v1/folders", "/v1/admin/trash", "/v1/admin/trash/restore", "/v1/admin/trash/empty", "/v1/versions", "/v1/versions/content", "/v1/versions/restore", "/v1/versions/restore-folder",
+		"/v1/me", "/v1/password", "/v1/folders", "/v1/admin/trash", "/v1/admin/trash/restore", "/v1/admin/trash/empty", "/v1/admin/trash/purge", "/v1/versions", "/v1/versions/content", "/v1/versions/restore", "/v1/versions/restore-folder",
 		"/v1/admin/du", "/v1/copy", "/v1/move", "/v1/delete", "/v1/selections", "/v1/batch", "/v1/pairing/codes", "/v1/paired", "/v1/paired/app-password", "/v1/paired/revoke", "/v1/paired/addresses", "/v1/paired/rewind", "/v1/admin/shares", "/v1/admin/shares/delete",
 		"/v1/second-factor", "/v1/second-factor/begin", "/v1/second-factor/recovery-codes", "/v1/second-factor/remove", "/v1/commands/outcome",
 	}

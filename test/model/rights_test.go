@@ -99,10 +99,11 @@ func (c *credential) owns(p string) bool { return c.readsAll() || homeOf(p) == c
 
 // inode is a file or a directory. A directory keeps its parent and name in the trash.
 type inode struct {
-	data    []byte
-	entries map[string]*inode // nil: it is a file
-	parent  *inode
-	name    string
+	rewrites int // how often a mount has truncated it
+	data     []byte
+	entries  map[string]*inode // nil: it is a file
+	parent   *inode
+	name     string
 }
 
 func (n *inode) isDir() bool { return n != nil && n.entries != nil }
@@ -302,9 +303,10 @@ func (sc *scene) entry(p string) dirEntry { return dirEntry{sc.at(path.Dir(p)), 
 // deletion is an entry of the trash.
 type deletion struct {
 	dirEntry
-	node     *inode
-	then     place
-	hardLink bool // the file had another name
+	node      *inode
+	then      place
+	hardLink  bool // the file had another name
+	truncated bool // it is the old content of a file, which does not come back with a directory
 }
 
 func (sc *scene) seesDeleted(c *credential, d *deletion) bool {

@@ -50,6 +50,10 @@ func save(w *world, s step) error {
 		s.door == ownMount && sc.writesSomeNames(by.credential, s.path) {
 		return errSkip
 	}
+	// The trash keeps the old content under the primary name, which the model does not know, and thins out more than ten.
+	if old != nil && s.door == ownMount && s.how != aside && (len(sc.names(old)) > 1 || old.rewrites == 10) {
+		return errSkip
+	}
 	if s.door == "webdav" && sc.isLocked(old) { // which answers 423, unless the lock has ended with its rights
 		return errSkip
 	}
@@ -79,7 +83,8 @@ func save(w *world, s step) error {
 		return err
 	}
 	if old != nil && s.door == ownMount {
-		old.data = data
+		sc.deleted = append(sc.deleted, &deletion{dirEntry: sc.entry(s.path), node: &inode{data: old.data}, then: sc.place(s.path), truncated: true})
+		old.data, old.rewrites = data, old.rewrites+1
 	} else {
 		sc.replace(s.path, n)
 	}
@@ -222,7 +227,7 @@ func undelete(w *world, s step) error {
 func (sc *scene) restoredWith(c *credential, top *deletion) (list []*deletion, sure bool) {
 	for _, d := range slices.Backward(sc.deleted[:slices.Index(sc.deleted, top)]) {
 		inRestored := d.dir == top.node || slices.ContainsFunc(list, func(e *deletion) bool { return e.node == d.dir })
-		if !inRestored || !sc.seesDeleted(c, d) || slices.ContainsFunc(list, func(e *deletion) bool { return e.dirEntry == d.dirEntry }) {
+		if !inRestored || d.truncated || !sc.seesDeleted(c, d) || slices.ContainsFunc(list, func(e *deletion) bool { return e.dirEntry == d.dirEntry }) {
 			continue
 		}
 		may, sure := sc.mayRelink(c, d, d.path())

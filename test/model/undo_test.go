@@ -44,7 +44,10 @@ func undoRollback(w *world, s step) error {
 	}
 	rest, written := restDoor{w}, &file{data: content(8000+s.n, 600_000)}
 	for _, p := range sorted(w.files) {
-		_ = rest.truncate(p, 0) // unlike a removal, it skips the trash; the file may be retained, or too new
+		_ = rest.truncate(p, 0) // the file may be retained, or too new
+	}
+	if err := emptyTrash(w, s); err != nil {
+		return err
 	}
 	if err := rest.put(between, written.data); err != nil {
 		return err

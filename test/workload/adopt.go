@@ -94,7 +94,7 @@ func (c *Client) adoptTrash(ctx context.Context, known map[fsapi.Ino]*node) erro
 		return err
 	}
 	for _, e := range trash {
-		if !c.mine(e.Path) {
+		if !c.mine(e.Path) || e.CopyOf != 0 { // the trash thins out the contents of truncated files
 			continue
 		}
 		if known[e.Ino] != nil {

@@ -21,7 +21,7 @@ func (c Carry) WholeVolume(ctx context.Context, id fsapi.VolumeID) (name string,
 	if err := c.clearVolume(ctx, id); err != nil {
 		return "", err
 	}
-	prefixes := [][]byte{graceKeys(id), trashIndexKey(id), uploadsKey(nil, id), snapPeriodKeys(id)}
+	prefixes := [][]byte{graceKeys(id), trashIndexKey(id), trashNotesKey(id), uploadsKey(nil, id), snapPeriodKeys(id)}
 	for _, tab := range append([]byte(volumeTables), tabNumber) {
 		if tab != tabJournal { // a frame comes with its chunk
 			prefixes = append(prefixes, volKey(nil, tab, id))

@@ -21,9 +21,10 @@ func (tx *Tx) CloneAsOrphan(in *Inode, newBytes int64, maxExtents int) (*Inode, 
 	return clone, tx.disposeUnlinked(clone, UnlinkToOrphan)
 }
 
-// CloneToTrash puts a clone of a regular file that has one name into the trash, as if that had been deleted. It checks no
-// quota and emits no change event. prepare may add attributes to the clone, which still counts as linked then.
-func CloneToTrash(tx *Tx, in *Inode, maxExtents int, prepare func(clone *Inode) error) error {
+// CloneToTrash puts a clone of a regular file into the trash, as if its primary name had been replaced. It checks no
+// quota and emits no change event. TruncatedCopies lists the clone if truncated is set. prepare may add attributes to the
+// clone, which still counts as linked then. It returns fsapi.FileTooBig, and changes nothing, above maxExtents.
+func CloneToTrash(tx *Tx, in *Inode, maxExtents int, truncated bool, prepare func(clone *Inode) error) error {
 	if err := tx.checkWritable(); err != nil {
 		return err
 	}
@@ -40,7 +41,17 @@ func CloneToTrash(tx *Tx, in *Inode, maxExtents int, prepare func(clone *Inode) 
 	if tx.acct.skipQuotas = skipped; err != nil {
 		return err
 	}
-	return tx.disposeUnlinked(clone, UnlinkToTrash)
+	var copyOf fsapi.Ino
+	if truncated {
+		copyOf = in.Ino
+	}
+	clone.Nlink, tx.replacing = 0, true
+	tx.touchCtime(clone)
+	if err := tx.moveToTrash(clone, copyOf); err != nil {
+		return err
+	}
+	tx.putInode(clone)
+	return nil
 }
 
 // cloneNameless returns a new inode with the owner and content of a file. The caller must dispose of it.

@@ -200,6 +200,14 @@ func PolicyAbove(tx *Tx, in *Inode) (policy.Policy, error) {
 	return tx.EffectivePolicy(&bare)
 }
 
+// PolicyAt returns the policy that an inode has under its name in dir, which need not be its primary one. The caller must
+// not modify the slices.
+func PolicyAt(tx *Tx, dir fsapi.Ino, in *Inode) (policy.Policy, error) {
+	named := *in
+	named.Parent, named.Nlink = dir, 1
+	return tx.EffectivePolicy(&named)
+}
+
 // inheritedPolicy returns the policy that the entries of dir inherit. For dir 0 that is the volume's.
 func (tx *Tx) inheritedPolicy(dir fsapi.Ino) (policy.Policy, error) {
 	p, err := inheritedValue[policy.Policy]{

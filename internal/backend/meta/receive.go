@@ -119,9 +119,11 @@ func (tx *Tx) receiveEntry(e *Entry, trash bool) error {
 			return nil
 		}
 	case tabRemovedLink:
-		if _, err := decodeRemovedLink(k, e.Value); err != nil {
+		link, err := decodeRemovedLink(k, e.Value)
+		if err != nil {
 			return err
 		}
+		tx.w.Put(linkByFileKey(tx.vol, &link), nil)
 	case tabExtent:
 		return tx.receiveExtent(k, old, e.Value)
 	case tabXattr:

@@ -14,6 +14,9 @@ const (
 	removalUser = 1 << iota
 	removalDirMtime
 	removalAccount
+	removalDeletion
+	removalReplaced // has no field
+	removalCopyOf
 )
 
 func appendRemoval(b []byte, r *Removal) []byte {
@@ -27,6 +30,15 @@ func appendRemoval(b []byte, r *Removal) []byte {
 	if r.Account != 0 {
 		bits |= removalAccount
 	}
+	if r.Deletion != 0 {
+		bits |= removalDeletion
+	}
+	if r.Replaced {
+		bits |= removalReplaced
+	}
+	if r.CopyOf != 0 {
+		bits |= removalCopyOf
+	}
 	b = putStr(putUint(append(b, removalVersion), bits), r.Door)
 	if r.HasUser {
 		b = putUint(b, uint64(r.User))
@@ -36,6 +48,12 @@ func appendRemoval(b []byte, r *Removal) []byte {
 	}
 	if r.Account != 0 {
 		b = putUint(b, r.Account)
+	}
+	if r.Deletion != 0 {
+		b = putUint(b, r.Deletion)
+	}
+	if r.CopyOf != 0 {
+		b = putUint(b, uint64(r.CopyOf))
 	}
 	return b
 }
@@ -56,12 +74,28 @@ func (d *decoder) removal() (r Removal) {
 	if bits&removalAccount != 0 {
 		r.Account = d.uint()
 	}
+	if bits&removalDeletion != 0 {
+		r.Deletion = d.uint()
+	}
+	if r.Replaced = bits&removalReplaced != 0; bits&removalCopyOf != 0 {
+		r.CopyOf = fsapi.Ino(d.uint())
+	}
 	return r
+}
+
+// SetReplacing sets whether subsequent removals make way for new content: see Removal.Replaced.
+func SetReplacing(tx *Tx, is bool) { tx.replacing = is }
+
+// readRemoval returns the record of a trashed inode.
+func readRemoval(tx *Tx, in *Inode) (Removal, error) {
+	v, _, err := tx.peek.Get(trashKey(nil, tx.vol, in.deletedAt, in.Ino))
+	d := decoder{b: v}
+	return d.removal(), err
 }
 
 // newRemoval describes this transaction's removal of a name from dir.
 func (tx *Tx) newRemoval(dir fsapi.Ino) (Removal, error) {
-	r := Removal{Door: tx.door, HasUser: tx.uidPlusOne != 0, Account: tx.account}
+	r := Removal{Door: tx.door, HasUser: tx.uidPlusOne != 0, Account: tx.account, Deletion: tx.deletion, Replaced: tx.replacing}
 	if r.HasUser {
 		r.User = uint32(tx.uidPlusOne - 1)
 	}
@@ -74,9 +108,10 @@ func (tx *Tx) newRemoval(dir fsapi.Ino) (Removal, error) {
 	return r, nil
 }
 
-// trashLink records the removal of one of several hard links, so that its directory can be restored completely.
+// trashLink records the removal of one of several hard links, so that its directory can be restored completely. The
+// caller stores in.
 func (tx *Tx) trashLink(dir *Inode, name string, in *Inode) error {
-	p, err := tx.inheritedPolicy(dir.Ino)
+	p, err := PolicyAt(tx, dir.Ino, in)
 	if err != nil {
 		return err
 	}
@@ -84,6 +119,7 @@ func (tx *Tx) trashLink(dir *Inode, name string, in *Inode) error {
 	if err != nil {
 		return err
 	}
+	in.Flags |= hasTrashNotes
 	tx.putRemovedLink(&TrashEntry{
 		Ino: in.Ino, Parent: dir.Ino, Name: name, Deleted: tx.Now(), Expires: tx.Now().Add(max(p.Trash, 0)), Removal: r,
 	})
@@ -95,11 +131,13 @@ func (tx *Tx) putRemovedLink(e *TrashEntry) {
 	tx.key = removedLinkKey(tx.key, tx.vol, e.Deleted.UnixNano(), e.Ino, e.Parent, e.Name)
 	tx.val = appendRemoval(putInt(tx.val[:0], e.Expires.UnixNano()), &e.Removal)
 	tx.w.Put(tx.key, tx.val)
+	tx.w.Put(linkByFileKey(tx.vol, e), nil)
 }
 
 func (tx *Tx) deleteRemovedLink(e *TrashEntry) {
 	tx.key = removedLinkKey(tx.key, tx.vol, e.Deleted.UnixNano(), e.Ino, e.Parent, e.Name)
 	tx.w.Delete(tx.key)
+	tx.w.Delete(linkByFileKey(tx.vol, e))
 }
 
 const removedLinkKeyLen = trashKeyLen + 8

@@ -70,6 +70,7 @@ func TouchedBy(b kv.Batch) (vols []*Touched, store bool, err error) {
 		switch tab := op.Key[0]; tab {
 		case tabDrive, tabSetting, tabVolName:
 			store = store || !isMarkKey(op.Key) && !isRequestKey(op.Key) && !isTombstoneKey(op.Key) && !isTrashIndexKey(op.Key) && !isUploadKey(op.Key) &&
+				!IsSettingKey(op.Key, trashNotesPrefix) &&
 				(tab != tabSetting || string(op.Key[1:]) != ageClockSetting)
 		case tabVolume:
 			if len(op.Key) != volKeyLen {

@@ -1,34 +1,36 @@
 package meta
 
 import (
+	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
 // moveToTrash flags and indexes an inode that lost its last name. It keeps its data, and its last name in Parent and
-// Name, until it is dropped or restored. The caller stores it.
-func (tx *Tx) moveToTrash(in *Inode) error {
-	p, err := tx.inheritedPolicy(in.Parent)
-	if err != nil {
+// Name, until it is dropped or restored. copyOf is for Removal.CopyOf. The caller stores it.
+func (tx *Tx) moveToTrash(in *Inode, copyOf fsapi.Ino) error {
+	p, errPolicy := PolicyAt(tx, in.Parent, in)
+	forLinks, errLinks := KeptForLinks(tx, in)
+	r, err := tx.newRemoval(in.Parent)
+	if err := cmp.Or(errPolicy, errLinks, err); err != nil {
 		return err
-	}
-	if in.Flags&HasPolicy != 0 {
-		own, err := tx.Policy(in.Ino)
-		if err != nil {
-			return err
-		}
-		p = own.Or(p)
 	}
 	in.Flags |= Trashed
 	tx.observer.trashBytes += in.Used
 	in.deletedAt = tx.Now().UnixNano()
-	in.expiresAt = tx.Now().Add(max(p.Trash, 0)).UnixNano()
+	lifetime := max(p.Trash, 0)
+	if forLinks > lifetime { // in whole hours, because each lifetime costs a cursor (trashexpiry.go)
+		lifetime = forLinks.Truncate(time.Hour) + time.Hour
+	}
+	in.expiresAt = tx.Now().Add(lifetime).UnixNano()
 	tx.trashed.add(in.deletedAt, in.expiresAt)
-	r, err := tx.newRemoval(in.Parent)
-	if err != nil {
-		return err
+	if r.CopyOf = copyOf; copyOf != 0 {
+		r.Replaced = true
+		in.Flags |= hasTrashNotes
+		tx.w.Put(copyByFileKey(tx.vol, copyOf, in.deletedAt, in.Ino), nil)
 	}
 	tx.key = trashKey(tx.key, tx.vol, in.deletedAt, in.Ino)
 	tx.val = appendRemoval(tx.val[:0], &r)
@@ -122,7 +124,7 @@ func (tx *Tx) TrashDrop(ino fsapi.Ino) error {
 	if err != nil {
 		return err
 	}
-	if err := tx.CheckMutable(in); err != nil {
+	if err := cmp.Or(tx.CheckMutable(in), unlistCopy(tx, in)); err != nil {
 		return err
 	}
 	tx.key = trashKey(tx.key, tx.vol, in.deletedAt, in.Ino)
@@ -141,5 +143,5 @@ func (tx *Tx) RestoreTrash(ino fsapi.Ino, dir *Inode, name string) (*Inode, erro
 	if err != nil {
 		return nil, err
 	}
-	return in, tx.Link(dir, name, in)
+	return in, cmp.Or(unlistCopy(tx, in), tx.Link(dir, name, in))
 }

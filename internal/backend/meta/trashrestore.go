@@ -194,7 +194,7 @@ func (tx *Tx) RestoreEntry(e *TrashEntry, dir *Inode, name string, undo bool) (*
 	if err != nil {
 		return nil, err
 	}
-	if err := tx.Link(dir, name, in); err != nil {
+	if err := cmp.Or(unlistCopy(tx, in), tx.Link(dir, name, in)); err != nil {
 		return nil, err
 	}
 	if undo {
@@ -226,12 +226,8 @@ func (tx *Tx) prepareRestore(e *TrashEntry) (*Inode, error) {
 		return in, nil
 	}
 	// The inode leaves the trash, so keep its last name there as a removed hard link.
-	r := Removal{}
-	v, _, err := tx.r.Get(trashKey(nil, tx.vol, in.deletedAt, in.Ino))
-	if err == nil {
-		d := decoder{b: v}
-		r = d.removal()
-	}
+	r, err := readRemoval(tx, in)
+	in.Flags |= hasTrashNotes
 	tx.putRemovedLink(&TrashEntry{
 		Ino: in.Ino, Parent: in.Parent, Name: in.Name, Deleted: timeOf(in.deletedAt), Expires: timeOf(in.expiresAt), Removal: r,
 	})
@@ -273,13 +269,12 @@ func (tx *Tx) TrashEntry(ino fsapi.Ino) (*TrashEntry, error) {
 	if err != nil {
 		return nil, err
 	}
-	v, _, err := tx.peek.Get(trashKey(nil, tx.vol, in.deletedAt, ino))
+	r, err := readRemoval(tx, in)
 	if err != nil {
 		return nil, err
 	}
-	d := decoder{b: v}
 	e := &TrashEntry{
-		Ino: ino, Parent: in.Parent, Name: in.Name, Deleted: timeOf(in.deletedAt), Expires: timeOf(in.expiresAt), Attr: in.Attr, Removal: d.removal(),
+		Ino: ino, Parent: in.Parent, Name: in.Name, Deleted: timeOf(in.deletedAt), Expires: timeOf(in.expiresAt), Attr: in.Attr, Removal: r,
 	}
 	e.Path, err = tx.TrashPath(e)
 	return e, err

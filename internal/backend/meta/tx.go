@@ -26,6 +26,8 @@ type Tx struct {
 	door       string
 	uidPlusOne uint64 // the caller's uid + 1; 0 if unknown
 	account    uint64 // the caller's fsapi.Cred.Account
+	deletion   uint64 // the caller's fsapi.Cred.Deletion
+	replacing  bool   // see SetReplacing
 
 	call      fsapi.Call // the call being executed; not recorded if Number is 0
 	resultIno uint64     // the inode that call created
@@ -92,6 +94,7 @@ func (tx *Tx) begin(vol fsapi.VolumeID, r kv.Reader, w kv.Tx) {
 		tx.peek = &tx.peeker
 	}
 	tx.now, tx.door, tx.uidPlusOne, tx.account = time.Time{}, "", 0, 0
+	tx.deletion, tx.replacing = 0, false
 	tx.call, tx.resultIno = fsapi.Call{}, 0
 	tx.volume, tx.haveVolume, tx.numbers, tx.state = volumeRecord{}, false, nil, nil
 	tx.loaded.reset()
@@ -166,7 +169,9 @@ func (tx *Tx) Now() time.Time {
 func (tx *Tx) SetCaller(c *fsapi.Cred) { tx.door, tx.call = c.Door.Name, c.Call }
 
 // SetUser sets the user that subsequent removals record in the trash.
-func (tx *Tx) SetUser(c *fsapi.Cred) { tx.uidPlusOne, tx.account = uint64(c.Uid)+1, c.Account }
+func (tx *Tx) SetUser(c *fsapi.Cred) {
+	tx.uidPlusOne, tx.account, tx.deletion = uint64(c.Uid)+1, c.Account, c.Deletion
+}
 
 // AllowMovingRetained sets whether Rename may move retained files. Object versioning needs that to archive the current version.
 func (tx *Tx) AllowMovingRetained(may bool) { tx.moveRetained = may }

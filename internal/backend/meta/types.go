@@ -22,6 +22,8 @@ const (
 	Trashed   Flags = 1 << 6 // in the trash; Attr.Nlink is 0
 	// HasRetention is set if the file has a retention record, which may have expired.
 	HasRetention Flags = 1 << 7
+	// hasTrashNotes is set if the file has had a hard link in the trash, or was made as a copy there: see trashbyfile.go.
+	hasTrashNotes Flags = 1 << 8
 )
 
 // Inode is an inode and its primary name, initially the name it was created with. If that link is removed, the first
@@ -117,6 +119,9 @@ type Removal struct {
 	Account  uint64    // fsapi.Cred.Account of the remover; 0: no user, or unknown
 	Door     string    // the protocol frontend that was used
 	DirMtime time.Time // the directory's mtime before the removal; zero if unknown
+	Deletion uint64    // fsapi.Cred.Deletion of the removal
+	Replaced bool      // new content took the name, so nobody asked for a deletion
+	CopyOf   fsapi.Ino // the file whose earlier content this is, if that was truncated; otherwise 0
 }
 
 // SegmentUse is a stored segment and how much of it is live.

@@ -169,7 +169,7 @@ func (tx *Tx) disposeUnlinked(in *Inode, mode UnlinkMode) error {
 		tx.key = inoKey(tx.key, tabOrphan, tx.vol, in.Ino)
 		tx.w.Put(tx.key, nil)
 	case UnlinkToTrash:
-		if err := tx.moveToTrash(in); err != nil {
+		if err := tx.moveToTrash(in, 0); err != nil {
 			return err
 		}
 	default:

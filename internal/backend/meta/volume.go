@@ -473,7 +473,7 @@ func reclaimTables(w kv.Tx, vol fsapi.VolumeID, from []byte, limit int) (last []
 		prefixes = append(prefixes, volKey(nil, tab, vol))
 	}
 	var chunks []fsapi.Location
-	for _, prefix := range append(prefixes, requestsKey(nil, vol), tombstonesKey(nil, vol), trashIndexKey(vol), uploadsKey(nil, vol)) {
+	for _, prefix := range append(prefixes, requestsKey(nil, vol), tombstonesKey(nil, vol), trashIndexKey(vol), trashNotesKey(vol), uploadsKey(nil, vol)) {
 		start := prefix
 		if bytes.HasPrefix(from, prefix) {
 			start, from = from, nil

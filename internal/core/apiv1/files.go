@@ -47,8 +47,9 @@ var (
 	MoveFiles = JSON[TransferReq, SelectionResult]{post("/v1/move",
 		"Move files and directories into a directory. Paths are percent-encoded, and each succeeds or fails by itself. If a name "+
 			"is taken, conflict decides: fail (the default), keep_both, or replace, which merges directories.")}
-	DeleteFiles = JSON[Selection, SelectionResult]{post("/v1/delete",
-		"Remove files, and directories with their content. Paths are percent-encoded, and each succeeds or fails by itself.")}
+	DeleteFiles = JSON[DeleteReq, Deleted]{post("/v1/delete",
+		"Remove files, and directories with their content. Paths are percent-encoded, and each succeeds or fails by itself. They "+
+			"are one entry of the trash, whose id is deletion; pass that to a further request to add to the entry.")}
 	StoreSelection = JSON[Selection, StoredSelection]{post("/v1/selections",
 		"Store percent-encoded paths for a GET /v1/archive that follows at once.")}
 )
@@ -65,9 +66,12 @@ var (
 	RestoreFolder = Stream[api.FileVersionReq, api.CopyEvent]{post("/v1/versions/restore-folder",
 		"Restore a folder in place, as far as the caller's rights go. A snapshot for the undo is taken first.")}
 	ListTrash = JSON[api.TrashList, api.Trash]{get("/v1/admin/trash",
-		"List the trash: file by file, oldest first, or (thrown) by deleted tree. A member gets what they may restore, by tree.")}
+		"List the trash: file by file, oldest first; by deleted tree (thrown); or by deletion and in pages (deletions). A member "+
+			"gets what they may restore, by tree or deletion.")}
 	RestoreTrash = JSON[api.TrashRestore, api.TrashRestored]{post("/v1/admin/trash/restore",
-		"Bring back a deleted file, or a directory with all in it.")}
+		"Bring back a deleted file, a directory with all in it, or the entries ids. The reply names what had left the trash.")}
+	PurgeTrash = JSON[api.TrashPurge, api.Count]{post("/v1/admin/trash/purge",
+		"Remove exactly the entries ids permanently. A member removes those of their private folder.")}
 	EmptyTrash = JSON[api.TrashEmpty, api.Count]{post("/v1/admin/trash/empty",
 		"Remove deleted files permanently. A member removes those of their private folder.")}
 )

@@ -65,6 +65,19 @@ type SelectionResult struct {
 	Failed []SelectionFailure `json:"failed"`
 }
 
+// DeleteReq is a Selection to delete. Deletion, if set, is that of an earlier Deleted, which the request continues.
+type DeleteReq struct {
+	Volume   string   `json:"volume,omitempty"`
+	Paths    []string `json:"paths"`
+	Deletion string   `json:"deletion,omitempty"`
+}
+
+// Deleted is the SelectionResult of a DeleteReq. Deletion is the id of what went to the trash, if anything did.
+type Deleted struct {
+	Failed   []SelectionFailure `json:"failed"`
+	Deletion string             `json:"deletion"`
+}
+
 // SelectionFailure is the error of one path.
 type SelectionFailure struct {
 	Index   int    `json:"index"` // in the request's paths, from 0

@@ -101,6 +101,9 @@ type Cred struct {
 	// Account distinguishes users who act as the same uid, so that each has a separate trash under a quota. It
 	// is greater than any uid, or 0 if the caller is not a Strake user. It grants no permissions.
 	Account uint64
+	// Deletion, unless 0, makes the removals that share it one entry of the trash. It is the time at which the first of
+	// them was requested, in Unix nanoseconds. It crosses the wire only with Unlink and Rmdir.
+	Deletion uint64
 }
 
 // ClientID names a client of NFSv4. It is the same at every node, and after a restart of either side. It is never 0.

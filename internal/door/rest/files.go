@@ -201,7 +201,7 @@ func (d *Door) serveDelete(w http.ResponseWriter, r *http.Request, q apiv1.Delet
 	if err != nil {
 		return err
 	}
-	if err := t.removeIf(ctx, dir.Ino, name, &cond, q.Recursive); err != nil {
+	if err := t.removeIf(ctx, cred, dir.Ino, name, &cond, q.Recursive); err != nil {
 		return err
 	}
 	if err := vfs.SyncDir(ctx, t.fs, cred, dir.Ino); err != nil {
@@ -212,7 +212,7 @@ func (d *Door) serveDelete(w http.ResponseWriter, r *http.Request, q apiv1.Delet
 }
 
 // removeIf removes an entry atomically with the check of its preconditions. A recursive removal checks them only at the start.
-func (t *target) removeIf(ctx context.Context, dir fsapi.Ino, name string, cond *preconditions, recursive bool) error {
+func (t *target) removeIf(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string, cond *preconditions, recursive bool) error {
 	for {
 		a, err := t.fs.Lookup(ctx, cred, dir, name)
 		if err != nil {
@@ -230,7 +230,7 @@ func (t *target) removeIf(ctx context.Context, dir fsapi.Ino, name string, cond 
 			}
 		}
 		if cond.isEmpty() || recursive && a.Type == fsapi.TypeDirectory {
-			return removeEntry(ctx, t.fs, dir, name, &a, recursive)
+			return removeEntry(ctx, t.fs, c, dir, name, &a, recursive)
 		}
 		op := vfs.Op{Kind: vfs.OpRemove, Path: t.path}
 		cond.guardOp(&op, &a)
@@ -254,19 +254,19 @@ func (t *target) mayRemove(ctx context.Context, dir fsapi.Ino) error {
 }
 
 // removeEntry removes an entry and, if recursive is set, its descendants.
-func removeEntry(ctx context.Context, fs vfs.FS, dir fsapi.Ino, name string, a *fsapi.Attr, recursive bool) error {
+func removeEntry(ctx context.Context, fs vfs.FS, c *fsapi.Cred, dir fsapi.Ino, name string, a *fsapi.Attr, recursive bool) error {
 	if a.Type != fsapi.TypeDirectory {
-		return fs.Unlink(ctx, cred, dir, name)
+		return fs.Unlink(ctx, c, dir, name)
 	}
 	if recursive {
-		if err := removeBelow(ctx, fs, a.Ino); err != nil {
+		if err := removeBelow(ctx, fs, c, a.Ino); err != nil {
 			return err
 		}
 	}
-	return fs.Rmdir(ctx, cred, dir, name)
+	return fs.Rmdir(ctx, c, dir, name)
 }
 
-func removeBelow(ctx context.Context, fs vfs.FS, dir fsapi.Ino) error {
+func removeBelow(ctx context.Context, fs vfs.FS, c *fsapi.Cred, dir fsapi.Ino) error {
 	const page = 256
 	for {
 		entries, err := firstPage(ctx, fs, dir, page)
@@ -274,7 +274,7 @@ func removeBelow(ctx context.Context, fs vfs.FS, dir fsapi.Ino) error {
 			return err
 		}
 		for i := range entries {
-			if err := removeEntry(ctx, fs, dir, entries[i].Name, &entries[i].Attr, true); err != nil {
+			if err := removeEntry(ctx, fs, c, dir, entries[i].Name, &entries[i].Attr, true); err != nil {
 				return err
 			}
 		}

@@ -4,7 +4,9 @@ import (
 	"context"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/audit"
@@ -86,18 +88,25 @@ func changeEach(ctx context.Context, fs *access.View, encoded []string, dirty ma
 	return res, nil
 }
 
-func (d *Door) deleteSelection(ctx context.Context, req apiv1.Selection) (apiv1.SelectionResult, error) {
+func (d *Door) deleteSelection(ctx context.Context, req apiv1.DeleteReq) (apiv1.Deleted, error) {
 	fs, err := d.openView(ctx, req.Volume)
 	if err != nil {
-		return apiv1.SelectionResult{}, err
+		return apiv1.Deleted{}, err
+	}
+	c := *cred
+	if req.Deletion == "" {
+		c.Deletion = uint64(time.Now().UnixNano())
+	} else if c.Deletion, err = strconv.ParseUint(req.Deletion, 10, 63); err != nil || c.Deletion == 0 {
+		return apiv1.Deleted{}, fsapi.Errorf(fsapi.Invalid, "deletion %.100q is not from an earlier reply: leave it out to begin a new one", req.Deletion)
 	}
 	dirty := map[fsapi.Ino]bool{}
-	return changeEach(ctx, fs, req.Paths, dirty, func(path string, dir fsapi.Ino, name string) error {
+	res, err := changeEach(ctx, fs, req.Paths, dirty, func(path string, dir fsapi.Ino, name string) error {
 		t := target{fs, fs.Volume(), path}
-		if err := t.removeIf(ctx, dir, name, &preconditions{}, true); err != nil {
+		if err := t.removeIf(ctx, &c, dir, name, &preconditions{}, true); err != nil {
 			return err
 		}
 		dirty[dir] = true
 		return nil
 	})
+	return apiv1.Deleted{Failed: res.Failed, Deletion: strconv.FormatUint(c.Deletion, 10)}, err
 }

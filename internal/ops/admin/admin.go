@@ -215,6 +215,7 @@ func (a *API) Endpoints(d Doors) []rest.Endpoint {
 		rest.JSON(apiv1.ListTrash, read, a.trash.listTrash).VolumeScoped().AllowUsers().ForwardsUsers(),
 		rest.JSON(apiv1.RestoreTrash, write, a.trash.restoreTrash).VolumeScoped().AllowUsers().ForwardsUsers(),
 		rest.JSON(apiv1.EmptyTrash, admin, a.trash.emptyTrash).VolumeScoped().AllowUsers().ForwardsUsers(),
+		rest.JSON(apiv1.PurgeTrash, admin, a.trash.purgeTrash).VolumeScoped().AllowUsers().ForwardsUsers(),
 
 		rest.JSON(apiv1.ListLocks, read, locks.listLocks),
 		rest.JSON(apiv1.FreeLocks, admin, locks.freeLocks),

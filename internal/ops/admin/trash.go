@@ -26,6 +26,9 @@ type trashAdmin struct {
 }
 
 func (h *trashAdmin) listTrash(ctx context.Context, req api.TrashList) (api.Trash, error) {
+	if req.Deletions || req.ID != "" || req.After != "" {
+		return h.listDeletions(ctx, req)
+	}
 	if rest.IsNonAdminUser(ctx) {
 		return h.listOwn(ctx, req)
 	}
@@ -122,6 +125,13 @@ func (h *trashAdmin) restoreOwn(ctx context.Context, req api.TrashRestore, q loc
 			return api.TrashRestored{}, fsapi.InField("to", err)
 		}
 	}
+	q.Filter = restorable(ctx, v, view)
+	q.MayRename = func(e *local.TrashEntry, to string) error {
+		if e.Attr.Type == fsapi.TypeDirectory {
+			return fsapi.Errorf(fsapi.Exist, "a folder comes back to where it was, and /%s exists: rename that first", e.Path)
+		}
+		return cmp.Or(view.May(ctx, to, false, access.PutObject), access.TrashOf(view).MayRestore(ctx, deleted(ctx, v, e), to))
+	}
 	q.Authorize = func(e *local.TrashEntry) error {
 		if e == nil || access.TrashOf(view).MayRestore(ctx, deleted(ctx, v, e), q.To) != nil {
 			return fsapi.Errorf(fsapi.NotExist, "that is not in your trash (strake trash list shows what is)")
@@ -140,6 +150,13 @@ func (h *trashAdmin) restoreOwn(ctx context.Context, req api.TrashRestore, q loc
 	c := rest.UserOf(ctx).As(volumes.Admin.Door.Name)
 	c.Unprivileged = true
 	return h.undelete(ctx, v, c, q)
+}
+
+// restorable returns a filter for the entries that the member of a view may see and restore.
+func restorable(ctx context.Context, v *volumes.Volume, view *access.View) func(*local.TrashEntry) bool {
+	return func(e *local.TrashEntry) bool {
+		return access.TrashOf(view).MayRestore(ctx, deleted(ctx, v, e), "") == nil
+	}
 }
 
 // deleted converts a trash entry for the checks of package access.
@@ -166,6 +183,7 @@ func trashEntry(e *local.TrashEntry, userNames map[uint64]string) api.TrashEntry
 	t := api.TrashEntry{
 		Ino: uint64(e.Ino), Path: "/" + strings.TrimPrefix(e.Path, "/"), Type: api.TypeName(e.Attr.Type), Size: e.Attr.Size,
 		Deleted: e.Deleted, Expires: e.Expires, UserName: userNames[e.Account], Door: vfs.DoorDisplayName(e.Door), Link: e.IsRemovedLink,
+		Replaced: e.Replaced,
 	}
 	if e.HasUser {
 		t.User = &e.User
@@ -174,10 +192,20 @@ func trashEntry(e *local.TrashEntry, userNames map[uint64]string) api.TrashEntry
 }
 
 func (h *trashAdmin) restoreTrash(ctx context.Context, req api.TrashRestore) (api.TrashRestored, error) {
-	if (req.Ino == 0) == (req.Path == "") {
-		return api.TrashRestored{}, fsapi.Errorf(fsapi.Invalid, "say what to restore: its path, or its inode number as the list of the trash has it")
+	q := local.Undelete{Ino: fsapi.Ino(req.Ino), Path: req.Path, DeletedBefore: req.Before, To: req.To, IncludeEarlier: req.All, KeepBoth: req.KeepBoth}
+	var err error
+	switch {
+	case len(req.IDs) == 0 && (req.Ino == 0) == (req.Path == ""):
+		err = fsapi.Errorf(fsapi.Invalid, "say what to restore: its path, or its inode number as the list of the trash has it")
+	case len(req.IDs) == 0:
+	case req.Ino != 0 || req.Path != "" || req.To != "" || req.All || !req.Before.IsZero():
+		err = fsapi.Errorf(fsapi.Invalid, "an id says exactly what to restore, and it returns to where it was: give no path, inode, destination, age or --all with it")
+	default:
+		q.IDs, err = parseDeletionIDs(req.IDs)
 	}
-	q := local.Undelete{Ino: fsapi.Ino(req.Ino), Path: req.Path, DeletedBefore: req.Before, To: req.To, IncludeEarlier: req.All}
+	if err != nil {
+		return api.TrashRestored{}, err
+	}
 	if rest.IsNonAdminUser(ctx) {
 		return h.restoreOwn(ctx, req, q)
 	}
@@ -194,7 +222,19 @@ func (h *trashAdmin) undelete(ctx context.Context, v *volumes.Volume, c *fsapi.C
 	if err != nil {
 		return api.TrashRestored{}, err
 	}
-	return api.TrashRestored{Volume: v.Name(), Path: r.Path, Entries: r.Entries, Skipped: r.Skipped}, h.meta.Sync(ctx)
+	out := api.TrashRestored{Volume: v.Name(), Path: r.Path, Entries: r.Entries, Skipped: r.Skipped}
+	if r.Missing.Count > 0 {
+		out.Missing, out.MissingPaths, out.MissingReason = r.Missing.Count, r.Missing.Paths, missingReasons[r.Missing.Cause]
+	}
+	for _, f := range r.Failed {
+		out.Failed = append(out.Failed, api.TrashFailure{Path: f.Path, Kind: fsapi.KindOf(f.Err).Error(), Message: f.Err.Error()})
+	}
+	return out, h.meta.Sync(ctx)
+}
+
+// missingReasons has the values of api.TrashRestored.MissingReason.
+var missingReasons = map[meta.EvictionCause]string{
+	meta.EvictedByRequest: "emptied", meta.EvictedForSpace: "space", meta.EvictedByQuota: "quota", meta.EvictedByAge: "expired",
 }
 
 func (h *trashAdmin) emptyTrash(ctx context.Context, req api.TrashEmpty) (api.Count, error) {

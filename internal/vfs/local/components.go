@@ -102,6 +102,9 @@ type reclaimer struct {
 	orphans    closedOrphans
 	lingering  lingerQueue
 	snapshotMu sync.Mutex // serializes the steps that free deleted snapshots, which would conflict
+
+	surplusCopies   surplusCopies
+	evictionRecords atomic.Int64 // written since their number was last limited
 }
 
 // initComponents connects the components of fs.

@@ -389,6 +389,9 @@ func (f *file) truncateAs(ctx context.Context, c *fsapi.Cred, size int64) error 
 // truncate sets a file's size in memory, and hides the stored extents beyond it. touchTimes sets the times even if the
 // size stays, as Linux does for ftruncate(2) and O_TRUNC but not for truncate(2).
 func (fs *FS) truncate(ctx context.Context, c *fsapi.Cred, n *node, g *versionGuard, size int64, touchTimes bool) error {
+	if err := keepBeforeTruncate(ctx, fs, c, n, size); err != nil {
+		return err
+	}
 	return fs.retryWrite(ctx, c, n, g, func(ctx context.Context) error { return fs.tryTruncate(ctx, c, n, g, size, touchTimes) })
 }
 

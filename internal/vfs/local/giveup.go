@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
@@ -72,7 +73,7 @@ func (d Deleted) Purge(ctx context.Context, entries []TrashEntry) (count int, er
 		}
 	}
 	for page := range slices.Chunk(inos, trashEntriesPerTx) {
-		n, err := d.FS.reclaimer.purgeInodes(ctx, page)
+		n, err := d.FS.reclaimer.purgeInodesFor(ctx, page, meta.EvictedForSpace)
 		if count += n; err != nil {
 			return count, err
 		}

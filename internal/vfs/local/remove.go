@@ -72,11 +72,17 @@ func (x *txOp) unlink(dir *meta.Inode, name string, in *meta.Inode) error {
 }
 
 // chooseKeep decides what becomes of an inode if name is its last link: it goes to the trash, stays as an orphan while
-// it is open, or is deleted. A file that is replaced also lingers (linger.go).
+// it is open, or is deleted. A file that is replaced also lingers (linger.go). The policy of that name decides, not that
+// of the primary one, and a file stays in the trash as long as any of its names does.
 func (x *txOp) chooseKeep(dir *meta.Inode, name string, in *meta.Inode) (meta.UnlinkMode, error) {
-	p, err := x.tx.EffectivePolicy(in)
+	p, err := meta.PolicyAt(x.tx, dir.Ino, in)
 	if err != nil {
 		return 0, err
+	}
+	if p.Trash <= 0 && in.Nlink == 1 {
+		if p.Trash, err = meta.KeptForLinks(x.tx, in); err != nil {
+			return 0, err
+		}
 	}
 	upload, err := x.isUpload(dir, name, in)
 	if err != nil {
@@ -84,6 +90,7 @@ func (x *txOp) chooseKeep(dir *meta.Inode, name string, in *meta.Inode) (meta.Un
 	}
 	fs, u := x.m.fs, x.m.use(in.Ino)
 	u.replaced = x.op.Kind == vfs.OpRename || x.op.Kind == vfs.OpPut
+	meta.SetReplacing(x.tx, u.replaced && in.Type != fsapi.TypeDirectory)
 	u.keep = meta.UnlinkDelete
 	switch {
 	case p.Trash > 0 && !upload && in.Ino != x.purgedIno:

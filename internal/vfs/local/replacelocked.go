@@ -42,12 +42,7 @@ func emptyInPlace(x *txOp, k objectKey, in *meta.Inode) error {
 		err = x.versions.cloneToHistory(k, in)
 	}
 	if kept := isVersion && !k.bucket.suspended(); err == nil && !kept && p.Trash > 0 && in.Size > 0 && in.Ino != x.purgedIno {
-		err = meta.CloneToTrash(x.tx, in, maxClonedExtents, func(clone *meta.Inode) error {
-			u := x.m.use(clone.Ino)
-			u.inodeState = inodeState{in: clone, created: true, replaced: true}
-			allowOverdraft(x, clone)
-			return cmp.Or(x.versions.copyXattrs(in, clone), x.versions.copyPolicy(in, clone), x.chargeTrash(u, clone))
-		})
+		err = cloneToTrash(x, in, false)
 	}
 	if err != nil {
 		return err

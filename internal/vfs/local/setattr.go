@@ -312,6 +312,11 @@ func (x *txOp) truncate(in *meta.Inode, size int64) error {
 	if err != nil || size == in.Size {
 		return err
 	}
+	if size == 0 {
+		if err := keepTruncated(x, in); err != nil {
+			return err
+		}
+	}
 	if size < in.Size {
 		x.m.use(in.Ino).shrunk = true
 		if _, err := x.tx.TruncateExtents(in, size, math.MaxInt); err != nil {

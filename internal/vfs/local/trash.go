@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -42,6 +43,7 @@ func (fs *FS) runJanitor() {
 	}
 	for {
 		fs.trashTrimmer.trim()
+		fs.reclaimer.surplusCopies.purge(&fs.reclaimer)
 		fs.reclaimer.reclaimInodes()
 		fs.reclaimer.reclaimSnapshots()
 		select {
@@ -59,7 +61,7 @@ func (fs *FS) runJanitor() {
 				continue
 			}
 			fs.trashRestorer.resumeAndExpire(fs)
-			if err := meta.ExpireTrashIndex(fs.ctx, fs.o.Meta, fs.vol); err != nil {
+			if err := cmp.Or(meta.ExpireTrashIndex(fs.ctx, fs.o.Meta, fs.vol), fs.reclaimer.expireEvictions()); err != nil {
 				fs.o.Log.Warn("the index of the trash could not be cleaned up; retrying", "err", err)
 			}
 			removeAbandonedUploads(fs)
@@ -174,7 +176,7 @@ func (r *reclaimer) dropInos(inos []fsapi.Ino, drop func(*meta.Tx, fsapi.Ino) er
 	for len(inos) > 0 {
 		k := min(len(inos), trashEntriesPerTx)
 		r.gate.RLock()
-		err := r.dropStep(inos[:k], drop)
+		err := r.dropStep(inos[:k], drop, nil)
 		r.gate.RUnlock()
 		if err != nil {
 			return err
@@ -184,12 +186,17 @@ func (r *reclaimer) dropInos(inos []fsapi.Ino, drop func(*meta.Tx, fsapi.Ino) er
 	return nil
 }
 
-// dropStep is dropInos in one transaction. REQUIRES gate.
-func (r *reclaimer) dropStep(inos []fsapi.Ino, drop func(*meta.Tx, fsapi.Ino) error) error {
+// dropStep is dropInos in one transaction, which begins with first unless that is nil. REQUIRES gate.
+func (r *reclaimer) dropStep(inos []fsapi.Ino, drop func(*meta.Tx, fsapi.Ino) error, first func(*meta.Tx) error) error {
 	if len(inos) == 0 {
 		return nil
 	}
 	_, err := r.update(func(tx *meta.Tx) error {
+		if first != nil {
+			if err := first(tx); err != nil {
+				return err
+			}
+		}
 		for _, ino := range inos {
 			err := drop(tx, ino)
 			if k := fsapi.KindOf(err); err != nil && k != fsapi.Stale && k != fsapi.NotExist {
@@ -269,7 +276,7 @@ func (r *reclaimer) expireTrash(ctx context.Context, restoring []undeletePlan) e
 		for i := range page {
 			inos[i] = page[i].Ino
 		}
-		return r.purgeInodes(ctx, inos)
+		return r.purgeInodesFor(ctx, inos, meta.EvictedByAge)
 	})
 }
 
@@ -286,16 +293,21 @@ func (r *reclaimer) purgeTrash(ctx context.Context, match func(*meta.TrashEntry)
 				inos = append(inos, page[i].Ino)
 			}
 		}
-		n, err := r.purgeInodes(ctx, inos)
+		n, err := r.purgeInodesFor(ctx, inos, meta.EvictedByRequest)
 		count += n
 		return true, err
 	})
 	return count, err
 }
 
-// purgeInodes permanently deletes, in one transaction, those of some inodes that are in the trash and not open. It
-// returns their number.
+// purgeInodes is purgeInodesFor entries that exceed a quota.
 func (r *reclaimer) purgeInodes(ctx context.Context, candidates []fsapi.Ino) (int, error) {
+	return r.purgeInodesFor(ctx, candidates, meta.EvictedByQuota)
+}
+
+// purgeInodesFor permanently deletes, in one transaction, those of some inodes that are in the trash and not open. It
+// returns their number, and records them for a restore of what was deleted with them.
+func (r *reclaimer) purgeInodesFor(ctx context.Context, candidates []fsapi.Ino, cause meta.EvictionCause) (int, error) {
 	r.gate.RLock()
 	defer r.gate.RUnlock()
 	var nodes []*node
@@ -323,7 +335,12 @@ func (r *reclaimer) purgeInodes(ctx context.Context, candidates []fsapi.Ino) (in
 			inos = append(inos, n.ino)
 		}
 	}
-	if err := r.dropStep(inos, (*meta.Tx).TrashDrop); err != nil || len(inos) == 0 {
+	note := func(tx *meta.Tx) error {
+		n, err := meta.NoteEvictions(tx, inos, cause)
+		r.evictionRecords.Add(int64(n))
+		return err
+	}
+	if err := r.dropStep(inos, (*meta.Tx).TrashDrop, note); err != nil || len(inos) == 0 {
 		return 0, err
 	}
 	for _, n := range nodes {
@@ -395,6 +412,11 @@ func (fs *FS) overlayTrashAttr(e *TrashEntry) {
 func (fs *FS) EmptyTrash(ctx context.Context, ino fsapi.Ino, before time.Time) (int, error) {
 	if err := fs.leases.recallAll(ctx, nil); err != nil {
 		return 0, err
+	}
+	if ino == 0 && before.IsZero() && !fs.readOnly() { // the names of evicted files go, too
+		if err := meta.LimitEvictions(ctx, fs.o.Meta, fs.vol, 0); err != nil {
+			return 0, err
+		}
 	}
 	return fs.reclaimer.purgeTrash(ctx, func(e *meta.TrashEntry) bool {
 		if ino != 0 {

@@ -66,6 +66,39 @@ func (fs *FS) PurgeTrash(ctx context.Context, q TrashPurge) (int, error) {
 	return n + m, err
 }
 
+// PurgeDeletions permanently deletes the entries that ids cover, and returns their number. It skips open files. visible is
+// the TrashQuery.Filter of the listing that ids come from. If authorize refuses one of their trees, nothing is deleted;
+// entries within a tree that it refuses stay. Both may be nil. It returns fsapi.NotExist if the trash has nothing of ids.
+func (fs *FS) PurgeDeletions(ctx context.Context, ids []DeletionID, visible func(*TrashEntry) bool, authorize func(*TrashEntry) error) (int, error) {
+	if err := fs.leases.recallAll(ctx, nil); err != nil {
+		return 0, err
+	}
+	fs.trashRestorer.mu.Lock()
+	defer fs.trashRestorer.mu.Unlock()
+	type removal struct {
+		ino, dir fsapi.Ino
+		at       int64
+	}
+	keyOf := func(e *TrashEntry) removal { return removal{e.Ino, e.Parent, e.Deleted.UnixNano()} }
+	selected := map[removal]bool{}
+	var refused error
+	s := trashScan{filter: visible, grown: func(_ *TrashedTree, e *TrashEntry) { selected[keyOf(e)] = true }}
+	err := scanDeletions(ctx, fs, ids, &s, func(_ *DeletionID, t *TrashedTree) bool {
+		if selected[keyOf(&t.TrashEntry)] = true; authorize != nil && refused == nil {
+			refused = authorize(&t.TrashEntry)
+		}
+		return true
+	})
+	if err = cmp.Or(err, refused); err != nil || len(selected) == 0 {
+		return 0, cmp.Or(err, errNoDeletion())
+	}
+	p := &trashPurger{fs: fs, ctx: ctx, needed: map[fsapi.Ino]bool{}}
+	if authorize != nil {
+		p.filter = func(e *TrashEntry) bool { return authorize(e) == nil }
+	}
+	return p.purge(func(e *TrashEntry) bool { return selected[keyOf(e)] })
+}
+
 // trashPurger is one call of PurgeTrash.
 type trashPurger struct {
 	fs     *FS

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
@@ -23,6 +25,12 @@ type Undelete struct {
 	// directory without such an entry, its most recently deleted contents are.
 	Ino  fsapi.Ino
 	Path string
+	// IDs, unless empty, are restored instead, to where they were. Ino, Path, DeletedBefore, To and IncludeEarlier must be unset.
+	IDs []DeletionID
+	// KeepBoth gives an entry whose path is taken another name in its directory.
+	KeepBoth bool
+	// MayRename, if set, authorizes the path that KeepBoth has chosen. It may read the volume.
+	MayRename func(e *TrashEntry, to string) error
 	// DeletedBefore, unless zero, excludes entries deleted at or after this time.
 	DeletedBefore time.Time
 	// To is the destination; "" means the original path.
@@ -34,13 +42,20 @@ type Undelete struct {
 	// StopAt, if set, is asked about the descendants, the newest first. The first one that it accepts stays in the trash,
 	// with all older ones. It may read the volume.
 	StopAt func(*TrashEntry) bool
+	// Filter, if set, selects the trees of IDs or of a live directory, which Authorize is not asked about, and what is
+	// reported as missing. It may read the volume.
+	Filter func(*TrashEntry) bool
+
+	notBefore int64 // no earlier descendant is restored; Unix nanoseconds
 }
 
 // Undeleted is the result of a restore from the trash.
 type Undeleted struct {
 	Path    string
 	Entries int64 // inodes restored
-	Skipped int64 // entries left in the trash because their name is taken
+	Skipped int64 // entries left in the trash because their name is taken, or their tree is among Failed
+	Missing Missing
+	Failed  []UndeleteFailure // the first of several trees that could not be restored
 }
 
 // maxDeletionGap is the longest pause between two removals that count as one deletion. rm -r removes a tree file by file,
@@ -66,6 +81,8 @@ type undeletePlan struct {
 	From []byte    `json:"from"` // the path it had
 	Path []byte    `json:"path"` // the path it gets
 	Door string    `json:"door,omitempty"`
+	// WithCopies includes the earlier contents of truncated files, which are no part of a deletion.
+	WithCopies bool `json:"copies,omitempty"`
 	// Ended is when the janitor completed the plan, with no caller to report to.
 	Ended   time.Time `json:"ended,omitzero"`
 	Entries int64     `json:"entries,omitempty"`
@@ -89,6 +106,18 @@ func (p *undeletePlan) covers(e *TrashEntry) bool {
 // isBeingRestored reports whether one of the plans may still need an entry.
 func isBeingRestored(plans []undeletePlan, e *TrashEntry) bool {
 	return slices.ContainsFunc(plans, func(p undeletePlan) bool { return p.covers(e) })
+}
+
+// findMissing returns what has left the trash of the deletion that p restores. known says that p.Since is a removal.
+func (p *undeletePlan) findMissing(ctx context.Context, fs *FS, q *Undelete, known bool) (Missing, error) {
+	s := deletionSpan{dir: p.Top, until: p.Until, gap: maxDeletionGap}
+	if known {
+		s.since = p.Since
+	}
+	if q.IncludeEarlier {
+		s.gap = noGap
+	}
+	return findMissing(ctx, fs, []deletionSpan{s}, q.Filter)
 }
 
 func (p *undeletePlan) cred() *fsapi.Cred { return &fsapi.Cred{Door: fsapi.ParseDoor(p.Door)} }
@@ -217,22 +246,49 @@ func (fs *FS) Undelete(ctx context.Context, c *fsapi.Cred, q Undelete) (Undelete
 	u := &fs.trashRestorer
 	u.mu.Lock()
 	defer u.mu.Unlock()
+	if len(q.IDs) > 0 {
+		return u.restoreDeletions(ctx, fs, c, &q)
+	}
+	r, err := u.restoreNamed(ctx, fs, c, &q)
+	if errors.As(err, new(notInTrash)) {
+		missing, errMissing := findEvictedPath(ctx, fs, &q)
+		err = cmp.Or(errMissing, missing.explain(err))
+	}
+	return r, err
+}
+
+// notInTrash is an error of kind fsapi.NotExist that says that the trash has no entry for a path or inode.
+type notInTrash struct{ error }
+
+func (e notInTrash) Unwrap() error { return e.error }
+
+// restoreNamed restores q.Ino or q.Path.
+func (tr *trashRestorer) restoreNamed(ctx context.Context, fs *FS, c *fsapi.Cred, q *Undelete) (Undeleted, error) {
 	if q.Authorize == nil { // else the plan may be another user's; the janitor completes it
-		if r, ok, err := u.resumeMatching(ctx, fs, &q); ok || err != nil {
+		if r, ok, err := tr.resumeMatching(ctx, fs, q); ok || err != nil {
 			return r, err
 		}
 	}
-	e, err := fs.findTrash(ctx, &q)
+	e, err := fs.findTrash(ctx, q)
 	if q.Authorize != nil && (err == nil || fsapi.KindOf(err) == fsapi.NotExist || fsapi.KindOf(err) == fsapi.Stale) {
 		err = cmp.Or(q.Authorize(e), err)
+	}
+	if fsapi.KindOf(err) == fsapi.NotExist {
+		if err = (notInTrash{err}); e == nil && q.Ino == 0 && q.Filter != nil {
+			return tr.restoreOwnContents(ctx, fs, c, q, err)
+		}
 	}
 	if err != nil {
 		return Undeleted{}, err
 	}
 	if e == nil {
-		return u.restoreContents(ctx, fs, c, &q)
+		return tr.restoreContents(ctx, fs, c, q)
 	}
-	return u.restoreEntry(ctx, fs, c, &q, e)
+	r, p, err := tr.restoreEntry(ctx, fs, c, q, e)
+	if err == nil && p != nil {
+		r.Missing, err = p.findMissing(ctx, fs, q, true)
+	}
+	return r, err
 }
 
 // resumeMatching completes the stored plan that matches q and returns its result. It reports whether there was one.
@@ -257,43 +313,56 @@ func (tr *trashRestorer) resumeMatching(ctx context.Context, fs *FS, q *Undelete
 		} else if err := tr.runPlan(fs, p); err != nil {
 			return Undeleted{}, true, err
 		}
-		return p.result(), true, tr.deletePlan(ctx, fs, p)
+		r := p.result()
+		if r.Missing, err = p.findMissing(ctx, fs, q, true); err != nil {
+			return Undeleted{}, true, err
+		}
+		return r, true, tr.deletePlan(ctx, fs, p)
 	}
 	return Undeleted{}, false, nil
 }
 
-// restoreEntry restores one entry, and its contents if it is a directory.
-func (tr *trashRestorer) restoreEntry(ctx context.Context, fs *FS, c *fsapi.Cred, q *Undelete, e *TrashEntry) (Undeleted, error) {
+// restoreEntry restores one entry, and its contents if it is a directory. Then it returns the plan that it has run.
+func (tr *trashRestorer) restoreEntry(ctx context.Context, fs *FS, c *fsapi.Cred, q *Undelete, e *TrashEntry) (Undeleted, *undeletePlan, error) {
 	n, err := fs.names.pinNode(ctx, e.Ino)
 	if err != nil {
-		return Undeleted{}, err
+		return Undeleted{}, nil, err
 	}
 	err = fs.checkOwner(c, n)
 	n.unpin()
 	if err != nil {
-		return Undeleted{}, err
+		return Undeleted{}, nil, err
 	}
 	target := restoreTarget{fs: fs, c: c, entry: e}
 	dir, name, at, err := target.resolve(ctx, q.To)
 	if err != nil {
-		return Undeleted{}, err
+		return Undeleted{}, nil, err
 	}
-	if err := target.checkUnused(ctx, dir, name, at); err != nil {
-		return Undeleted{}, err
+	err = target.checkUnused(ctx, dir, name, at)
+	for i := 1; q.KeepBoth && q.To == "" && fsapi.KindOf(err) == fsapi.Exist && i <= maxKeptBoth; i++ {
+		name = restoredName(e, i)
+		at = path.Join(path.Dir(at), name)
+		if err = target.checkUnused(ctx, dir, name, at); err == nil && q.MayRename != nil {
+			err = q.MayRename(e, at)
+		}
+	}
+	if err != nil {
+		return Undeleted{}, nil, err
 	}
 	if e.Attr.Type != fsapi.TypeDirectory {
-		return Undeleted{Path: at, Entries: 1}, fs.relinkEntry(ctx, c, e, dir, name, false)
+		return Undeleted{Path: at, Entries: 1}, nil, fs.relinkEntry(ctx, c, e, dir, name, false)
 	}
 	p := &undeletePlan{
 		Top: e.Ino, Until: e.Deleted.UnixNano(), Dir: dir, Name: []byte(name), From: []byte(cleanPath(e.Path)), Path: []byte(at), Door: c.Door.Name,
 	}
-	return tr.startPlan(ctx, fs, p, q)
+	r, err := tr.startPlan(ctx, fs, p, q)
+	return r, p, err
 }
 
 // restoreContents restores the deleted contents of a live directory.
 func (tr *trashRestorer) restoreContents(ctx context.Context, fs *FS, c *fsapi.Cred, q *Undelete) (Undeleted, error) {
 	at := cleanPath(q.Path)
-	none := fsapi.Errorf(fsapi.NotExist, "nothing that was at %s is in the trash (strake trash list shows what is)", at)
+	none := notInTrash{fsapi.Errorf(fsapi.NotExist, "nothing that was at %s is in the trash (strake trash list shows what is)", at)}
 	top, err := vfs.Walk(ctx, fs, c, at, true)
 	if fsapi.KindOf(err) == fsapi.NotExist || fsapi.KindOf(err) == fsapi.NotDir || err == nil && (top.Type != fsapi.TypeDirectory || q.To != "") {
 		return Undeleted{}, none
@@ -313,14 +382,22 @@ func (tr *trashRestorer) restoreContents(ctx context.Context, fs *FS, c *fsapi.C
 		return Undeleted{}, fsapi.Errorf(fsapi.NotPermitted, "only the owner of %s may restore what was in it", at)
 	}
 	r, err := tr.startPlan(ctx, fs, p, q)
-	if err == nil && r.Entries+r.Skipped == 0 {
-		return r, none
+	if err == nil {
+		r.Missing, err = p.findMissing(ctx, fs, q, r.Entries+r.Skipped > 0)
 	}
-	return r, err
+	switch {
+	case err != nil || r.Entries > 0:
+		return r, err
+	case r.Skipped > 0:
+		return r, r.Missing.explain(fsapi.Errorf(fsapi.Exist,
+			"nothing was restored: the names of the %d entries that were last deleted from %s are taken (strake trash list %s shows them)", r.Skipped, at, shell.Quote(at)))
+	}
+	return r, r.Missing.explain(none)
 }
 
 // startPlan stores a new plan, runs it and deletes it.
 func (tr *trashRestorer) startPlan(ctx context.Context, fs *FS, p *undeletePlan, q *Undelete) (Undeleted, error) {
+	p.WithCopies = q.IncludeEarlier
 	if err := tr.findDeletionStart(ctx, fs, p, q); err != nil {
 		return Undeleted{}, err
 	}
@@ -365,8 +442,11 @@ func (tr *trashRestorer) findDeletionStart(ctx context.Context, fs *FS, p *undel
 	p.Since = p.Until
 	return tr.forEachEntry(ctx, fs, p, func(e *TrashEntry, below bool) (bool, error) {
 		at := e.Deleted.UnixNano()
-		if !q.IncludeEarlier && last != 0 && last-at > int64(maxDeletionGap) {
+		if !q.IncludeEarlier && last != 0 && exceedsGap(last, at) || at < q.notBefore {
 			return false, nil
+		}
+		if last == 0 && e.CopyOf != 0 && !p.WithCopies { // a save must not hide the deletion before it
+			return true, nil
 		}
 		if below && q.StopAt != nil {
 			err := fs.view(ctx, func(tx *meta.Tx) (err error) {
@@ -440,7 +520,7 @@ func (tr *trashRestorer) runPlan(fs *FS, p *undeletePlan) error {
 		if e.Deleted.UnixNano() < p.Since {
 			return false, nil
 		}
-		if !below {
+		if !below || e.CopyOf != 0 && !p.WithCopies {
 			return true, nil
 		}
 		restored, err := tr.restoreInPlace(fs, p, e)

@@ -279,6 +279,7 @@ func (m *Named) Fields(c *Coder) {
 	list(c, &m.Xattrs, text)
 	optional(c, &m.Ahead, pathAhead)
 	credTail(c, &m.Cred)
+	num(c, &m.Cred.Deletion)
 }
 
 // Inode is a call about an inode: Getattr, Readlink, Statfs, Parent, Commit.

@@ -43,8 +43,11 @@ func fill(v reflect.Value, r *rand.Rand) {
 		}
 		if c, ok := v.Addr().Interface().(*fsapi.Cred); ok { // only the server grants these
 			c.FSetID, c.Door = false, fsapi.ParseDoor(c.Door.Name)
+			c.Deletion = 0
 		}
 		switch v.Addr().Interface().(type) {
+		case *Named: // the only message that carries it
+			v.FieldByName("Cred").FieldByName("Deletion").SetUint(1 + r.Uint64N(1<<62))
 		case *fsapi.Dirent:
 			v.FieldByName("NoXattrs").SetZero()
 		case *Enroll: // the server knows the session

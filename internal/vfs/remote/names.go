@@ -260,7 +260,7 @@ func (fs *FS) Unlink(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 	if err := fs.awaitCloses(ctx); err != nil {
 		return err
 	}
-	if fs.dirLease.remove(ctx, c, dir, name, message.DeferUnlink) {
+	if c.Deletion == 0 && fs.dirLease.remove(ctx, c, dir, name, message.DeferUnlink) { // a deferred change lacks that field
 		return nil
 	}
 	fs.cache.invalidateName(ctx, dir, name)
@@ -269,7 +269,7 @@ func (fs *FS) Unlink(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name str
 
 // Rmdir implements vfs.FS.
 func (fs *FS) Rmdir(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, name string) error {
-	if fs.dirLease.remove(ctx, c, dir, name, message.DeferRmdir) {
+	if c.Deletion == 0 && fs.dirLease.remove(ctx, c, dir, name, message.DeferRmdir) {
 		return nil
 	}
 	return fs.callOnce(ctx, message.OpRmdir, &message.Named{Cred: *c, Dir: dir, Name: name, Request: message.EncodeRequestID(c.Call.Request)}, &message.Empty{})
