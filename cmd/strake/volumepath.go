@@ -130,18 +130,16 @@ func (g *globals) resolvePaths(volume *string, args ...pathArg) error {
 	return nil
 }
 
-// confirmOmitted asks for confirmation if an interactive user omits the path while in a folder of a mount. The
-// command then acts on the whole volume, but the user may have meant only that folder.
-func (g *globals) confirmOmitted(volume, typed, question string) error {
-	if typed != "" || !interactive(g) {
+// confirmOmitted precedes a command that deletes or rolls back all below a resolved path. If that is the whole volume, the
+// user may have meant only the current directory: the path was omitted, or is a dot outside a mount. A terminal is then
+// asked, and a script is warned.
+func (g *globals) confirmOmitted(volume, resolved, question string) error {
+	if strings.Trim(resolved, "/") != "" || g.JSON {
 		return nil
 	}
-	top, here := volumepath.Target{Volume: volume, Path: "/"}, volumepath.Target{Volume: volume, Path: "."}
-	if err := g.resolvePaths(&here.Volume, pathArg{word: &here.Path}); err != nil || here != top {
-		printWarning("without a path, this command acts on " + top.String() + ", whatever the current directory is")
-		if !askYesNo(g, question) {
-			return errors.New("nothing was changed")
-		}
+	printWarning("this command acts on the whole volume (" + volumepath.Target{Volume: volume, Path: "/"}.String() + "), whatever the current directory is")
+	if interactive(g) && !askYesNo(g, question) {
+		return errors.New("nothing was changed")
 	}
 	return nil
 }
