@@ -51,6 +51,7 @@ type Checker struct {
 	serverUid     uint32
 	umask         uint32
 	holds         holds
+	flawed        flawedBuckets
 	nameLocks     *keymutex.Mutex // by account: see decision.lockNames
 
 	mu      sync.Mutex

@@ -1,6 +1,7 @@
 package iam
 
 import (
+	"cmp"
 	"encoding/base64"
 	"net/netip"
 	"slices"
@@ -13,10 +14,11 @@ import (
 
 // condition is one test in a statement's Condition element: an operator, a key and the values to compare with.
 type condition struct {
-	key    string // in lower case
-	values []string
-	op     operator
-	negate bool
+	key      string // in lower case
+	operator string // as it is written
+	values   []string
+	op       operator
+	negate   bool
 	// ifExists is the operator suffix IfExists: the condition holds if the request lacks the key.
 	ifExists  bool
 	null      bool   // the operator Null
@@ -28,6 +30,7 @@ type condition struct {
 type operator struct {
 	holds    func(have, want string) bool
 	check    func(want string) bool
+	compares valueType
 	patterns bool // values of the policy are patterns
 }
 
@@ -41,7 +44,8 @@ func operators() map[string]operator {
 				b, err2 := strconv.ParseFloat(want, 64)
 				return err == nil && err2 == nil && cmp(a, b)
 			},
-			check: func(want string) bool { _, err := strconv.ParseFloat(want, 64); return err == nil },
+			check:    func(want string) bool { _, err := strconv.ParseFloat(want, 64); return err == nil },
+			compares: typeNumber,
 		}
 	}
 	date := func(cmp func(a, b time.Time) bool) operator {
@@ -51,7 +55,8 @@ func operators() map[string]operator {
 				b, ok2 := parseDate(want)
 				return ok && ok2 && cmp(a, b)
 			},
-			check: func(want string) bool { _, ok := parseDate(want); return ok },
+			check:    func(want string) bool { _, ok := parseDate(want); return ok },
+			compares: typeDate,
 		}
 	}
 	return map[string]operator{
@@ -60,9 +65,9 @@ func operators() map[string]operator {
 		"StringLike":               {patterns: true, holds: func(have, want string) bool { return wildcardMatch(want, have) }},
 		"ArnEquals":                {patterns: true, holds: sameARN},
 		"ArnLike":                  {patterns: true, holds: sameARN},
-		"Bool":                     {holds: strings.EqualFold, check: isBool},
+		"Bool":                     {holds: strings.EqualFold, check: isBool, compares: typeBool},
 		"BinaryEquals":             {holds: equal, check: func(want string) bool { _, err := base64.StdEncoding.DecodeString(want); return err == nil }},
-		"IpAddress":                {holds: inNetwork, check: func(want string) bool { _, ok := parseNetwork(want); return ok }},
+		"IpAddress":                {holds: inNetwork, compares: typeAddress, check: func(want string) bool { _, ok := parseNetwork(want); return ok }},
 		"NumericEquals":            number(func(a, b float64) bool { return a == b }),
 		"NumericLessThan":          number(func(a, b float64) bool { return a < b }),
 		"NumericLessThanEquals":    number(func(a, b float64) bool { return a <= b }),
@@ -137,7 +142,7 @@ func readConditions(raw map[string]map[string]Strings) ([]condition, error) {
 	ops, not := operators(), negated()
 	var list []condition
 	for written, keys := range raw {
-		name, c := written, condition{}
+		name, c := written, condition{operator: written}
 		if rest, ok := strings.CutPrefix(name, "ForAllValues:"); ok {
 			name, c.qualifier = rest, "all"
 		} else if rest, ok := strings.CutPrefix(name, "ForAnyValue:"); ok {
@@ -155,6 +160,7 @@ func readConditions(raw map[string]map[string]Strings) ([]condition, error) {
 			return nil, fsapi.Errorf(fsapi.Invalid, "there is no condition operator %q", written)
 		}
 		c.op = op
+		c.op.compares = cmp.Or(op.compares, typeText)
 		for key, values := range keys {
 			if len(values) == 0 {
 				return nil, fsapi.Errorf(fsapi.Invalid, "the condition %s has no value for %s", written, key)
@@ -166,19 +172,27 @@ func readConditions(raw map[string]map[string]Strings) ([]condition, error) {
 			}
 			one := c
 			one.key, one.values = strings.ToLower(key), values
+			if one.key == principalARNKey {
+				for i := range values {
+					values[i] = withoutAccount(values[i])
+				}
+			}
 			list = append(list, one)
 		}
 	}
+	slices.SortFunc(list, func(a, b condition) int { // so that Flaws names the same one each time
+		return cmp.Or(cmp.Compare(a.key, b.key), cmp.Compare(a.operator, b.operator))
+	})
 	return list, nil
 }
 
 func (c *condition) holds(who *Identity, r *Request) bool {
 	have := who.context(c.key, r)
 	switch {
+	case len(have) == 0:
+		return c.holdsWithoutKey()
 	case c.null:
-		return strings.EqualFold(c.values[0], "true") == (len(have) == 0)
-	case len(have) == 0: // ForAnyValue needs a value, even with IfExists or a negated operator
-		return c.qualifier == "all" || c.qualifier == "" && (c.ifExists || c.negate)
+		return !c.holdsWithoutKey()
 	case c.qualifier == "any" || c.qualifier == "" && !c.negate:
 		return slices.ContainsFunc(have, func(h string) bool { return c.holdsFor(who, r, h) })
 	}
@@ -188,6 +202,15 @@ func (c *condition) holds(who *Identity, r *Request) bool {
 		}
 	}
 	return true
+}
+
+// holdsWithoutKey reports whether the condition holds for a request that lacks its key.
+func (c *condition) holdsWithoutKey() bool {
+	if c.null {
+		return strings.EqualFold(c.values[0], "true")
+	}
+	// ForAnyValue needs a value, even with IfExists or a negated operator.
+	return c.qualifier == "all" || c.qualifier == "" && (c.ifExists || c.negate)
 }
 
 // holdsFor reports whether the condition holds for one value of the request.

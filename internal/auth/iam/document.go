@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/namekey"
 	"github.com/strakefs/strake/internal/core/textfile"
 )
 
@@ -34,6 +35,7 @@ type statement struct {
 	actions    patternList  // in lower case
 	resources  patternList
 	conditions []condition
+	text       json.RawMessage
 }
 
 // patternList is an Action, Resource or Principal element. If not is set, it is the negated form, such as
@@ -134,11 +136,43 @@ const accountRoot = ":root"
 
 // ParseIdentity parses an identity policy, which is attached to users or groups and names no principal. Errors
 // are of kind fsapi.Invalid.
-func ParseIdentity(text []byte) (*Document, error) { return parse(text, "") }
+func ParseIdentity(text []byte) (*Document, error) { return parseWritten(text, "") }
+
+// parseShare parses the policy of a share. It names one existing folder, and so not another whose name only looks the same.
+func parseShare(text []byte) (*Document, error) { return parse(text, "") }
 
 // ParseBucket parses a bucket policy. Each statement must name a principal, and only resources in the bucket.
 // Errors are of kind fsapi.Invalid.
-func ParseBucket(text []byte, bucket string) (*Document, error) { return parse(text, bucket) }
+func ParseBucket(text []byte, bucket string) (*Document, error) { return parseWritten(text, bucket) }
+
+// parseWritten parses a policy that a person has written. Its names stand for both encodings of their accents, because the
+// author can see neither which one they type nor which one a folder has.
+func parseWritten(text []byte, bucket string) (*Document, error) {
+	d, err := parse(text, bucket)
+	if err != nil {
+		return nil, err
+	}
+	for i := range d.statements {
+		s := &d.statements[i]
+		s.resources.list = withSpellings(s.resources.list)
+		if s.principals != nil {
+			s.principals.list = withSpellings(s.principals.list)
+		}
+		for j := range s.conditions {
+			if c := &s.conditions[j]; c.key == prefixKey || c.key == userNameKey || c.key == principalARNKey {
+				c.values = withSpellings(c.values)
+			}
+		}
+	}
+	return d, nil
+}
+
+func withSpellings(names []string) (all []string) {
+	for _, name := range names {
+		all = append(all, namekey.Spellings(name)...)
+	}
+	return all
+}
 
 // policyVersion is the version of the policy language that supports variables.
 const policyVersion = "2012-10-17"
@@ -178,6 +212,7 @@ func parse(text []byte, bucket string) (*Document, error) {
 		if err != nil {
 			return nil, fsapi.Errorf(fsapi.Invalid, "statement %d of the policy: %w", i+1, textfile.JSONError(text, at, err))
 		}
+		s.text = one
 		d.statements, at = append(d.statements, s), at+len(one)
 	}
 	return d, nil

@@ -1,10 +1,10 @@
 package iam
 
 import (
-	"strconv"
 	"strings"
-	"time"
 	"unicode/utf8"
+
+	"github.com/strakefs/strake/internal/core/namekey"
 )
 
 // arnPrefix precedes the bucket name in a resource ARN.
@@ -55,7 +55,7 @@ func (s *statement) holds(who *Identity, r *Request) bool {
 		return false
 	}
 	arn := arnPrefix + r.Resource
-	if !s.resources.match(func(p string) bool { return p == "*" || wildcardMatch(who.expandVariables(p, r), arn) }) {
+	if !s.resources.match(func(p string) bool { return p == "*" || s.matchesResource(who.expandVariables(p, r), arn) }) {
 		return false
 	}
 	for i := range s.conditions {
@@ -64,6 +64,13 @@ func (s *statement) holds(who *Identity, r *Request) bool {
 		}
 	}
 	return true
+}
+
+// matchesResource reports whether an entry of the statement's resources matches arn. An entry that restricts does so however the
+// accents are encoded, even in a path that mixes the forms.
+func (s *statement) matchesResource(pattern, arn string) bool {
+	restricts := s.allow == s.resources.not
+	return wildcardMatch(pattern, arn) || restricts && wildcardMatch(namekey.Normal(pattern), namekey.Normal(arn))
 }
 
 func (n *patternList) match(one func(pattern string) bool) bool {
@@ -155,21 +162,6 @@ func (who *Identity) expandVariables(pattern string, r *Request) string {
 		}
 		pattern = after
 	}
-}
-
-// context returns the request's values for a condition key.
-func (who *Identity) context(key string, r *Request) []string {
-	if key == "aws:username" && who.Name != "" {
-		return []string{who.Name}
-	}
-	value, ok := r.Context[key]
-	switch { // a mount's context lasts for days, so the time is not in it
-	case !ok && key == "aws:currenttime":
-		return []string{time.Now().UTC().Format(time.RFC3339)}
-	case !ok && key == "aws:epochtime":
-		return []string{strconv.FormatInt(time.Now().Unix(), 10)}
-	}
-	return value
 }
 
 // appliesTo reports whether a statement's Principal or NotPrincipal element covers the user. If the policy

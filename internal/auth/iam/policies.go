@@ -60,6 +60,9 @@ func (t *Table) Policy(name string) ([]byte, error) {
 	return d.Text(), nil
 }
 
+// Flaws returns the flaws of a stored policy.
+func (t *Table) Flaws(name string) []Flaw { return t.state().policies[name].Flaws() }
+
 // PutPolicy adds or replaces a policy. The change applies at once to all users who have it.
 func (t *Table) PutPolicy(ctx context.Context, name string, text []byte) error {
 	t.changing.Lock()
@@ -73,6 +76,9 @@ func (t *Table) PutPolicy(ctx context.Context, name string, text []byte) error {
 	d, err := ParseIdentity(text)
 	if err == nil {
 		err = d.CheckActions()
+	}
+	if err == nil {
+		err = d.CheckDenials(t.state().policies[name])
 	}
 	if err != nil {
 		return err

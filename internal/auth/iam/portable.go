@@ -80,7 +80,7 @@ func (p *Portable) Identity() (who *Identity, err error) {
 	}
 	for _, sh := range p.Shares {
 		one := &receivedShare{Share: sh.Share}
-		if one.policy, err = ParseIdentity(sh.Policy); err == nil && sh.By != nil {
+		if one.policy, err = parseShare(sh.Policy); err == nil && sh.By != nil {
 			one.by, err = sh.By.Identity()
 		}
 		if err != nil {

@@ -3,6 +3,8 @@ package iam
 import (
 	"slices"
 	"strings"
+
+	"github.com/strakefs/strake/internal/core/namekey"
 )
 
 // Reaches reports whether the user's policies or the bucket policy, which may be nil, have an Allow for a
@@ -113,7 +115,9 @@ func (who *Identity) DeniesPartOf(prefix string, bucket *Document) bool {
 				return true
 			}
 			restricts := !s.allow || s.resources.not
-			if restricts && slices.ContainsFunc(s.resources.list, func(p string) bool { return splits(who, p, arnPrefix+prefix) }) {
+			if restricts && slices.ContainsFunc(s.resources.list, func(p string) bool {
+				return splits(who, p, arnPrefix+prefix) || splits(who, namekey.Normal(p), namekey.Normal(arnPrefix+prefix))
+			}) {
 				return true
 			}
 		}

@@ -74,6 +74,13 @@ func (f *SessionRequest) prepare() (err error) {
 	}
 	if f.Policy != nil {
 		f.Policy, _ = Adapt(f.Policy, "")
+		d, err := ParseIdentity(f.Policy)
+		if err == nil {
+			err = d.CheckDenials(nil)
+		}
+		if err != nil {
+			return err
+		}
 	}
 	if f.Guest != nil {
 		f.Name, err = GuestName(f.Name)

@@ -85,7 +85,7 @@ func (sh *Share) ID() ShareID {
 // document returns the policy that the share gives while its folder is at f.
 func (sh *Share) document(f Folder) (*Document, error) {
 	literal := strings.NewReplacer("*", "${*}", "?", "${?}", "$", "${$}")
-	return ParseIdentity(folderPolicy(literal.Replace(f.Bucket), literal.Replace(f.Prefix()), sh.Write))
+	return parseShare(folderPolicy(literal.Replace(f.Bucket), literal.Replace(f.Prefix()), sh.Write))
 }
 
 // folderPolicy returns the text of a policy for the keys that begin with prefix. bucket and prefix are

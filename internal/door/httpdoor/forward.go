@@ -20,8 +20,9 @@ import (
 // the original client. The client's own headers are all sent with forwardedPrefix, so that it cannot forge
 // these two, and the leader sees exactly the headers that were signed.
 const (
-	clientHeader    = "Strake-Client" // IP:PORT
-	secureHeader    = "Strake-Secure" // true or false
+	clientHeader    = "Strake-Client"      // IP:PORT
+	secureHeader    = "Strake-Secure"      // true or false
+	versionHeader   = "Strake-Tls-Version" // Peer.TLSVersion
 	forwardedPrefix = "Passed-"
 )
 
@@ -44,7 +45,8 @@ func LeaderProxy(dial func(context.Context) (net.Conn, error), log *slog.Logger)
 }
 
 func wrapRequest(p *httputil.ProxyRequest) {
-	h := http.Header{clientHeader: {p.In.RemoteAddr}, secureHeader: {strconv.FormatBool(Client(p.In).TLS)}}
+	peer := Client(p.In)
+	h := http.Header{clientHeader: {p.In.RemoteAddr}, secureHeader: {strconv.FormatBool(peer.TLS)}, versionHeader: {peer.TLSVersion}}
 	for name, values := range p.In.Header {
 		h[forwardedPrefix+name] = values
 	}
@@ -65,7 +67,9 @@ func unwrapRequests(door string, next http.Handler) http.Handler {
 			http.Error(w, "a passed request must name its client", http.StatusBadRequest)
 			return
 		}
-		ctx := context.WithValue(r.Context(), peerKey{}, Peer{Address: from.Addr().Unmap().String(), TLS: r.Header.Get(secureHeader) == "true"})
+		ctx := context.WithValue(r.Context(), peerKey{}, Peer{
+			Address: from.Addr().Unmap().String(), TLS: r.Header.Get(secureHeader) == "true", TLSVersion: r.Header.Get(versionHeader),
+		})
 		own := r.WithContext(vfs.WithCaller(ctx, vfs.Caller{Door: door, Address: vfs.AddressOf(from)}))
 		own.RemoteAddr, own.Header = from.String(), http.Header{}
 		for name, values := range r.Header {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/iam"
+	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 )
@@ -123,7 +124,11 @@ func (d *Door) authorize(r *http.Request, e *Endpoint, onSocket bool) (*caller, 
 		return nil, err
 	}
 	principal := &access.Principal{Credential: credential}
-	if first.User != nil {
+	switch {
+	case first.User == nil:
+	case e.Route == apiv1.PutFile.Route:
+		principal.Conditions = httpdoor.UploadConditions(r)
+	default:
 		principal.Conditions = httpdoor.Conditions(r)
 	}
 	relayed := r.Header.Get(remoteHeader) != ""

@@ -11,9 +11,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/auth/audit"
@@ -42,6 +40,9 @@ type request struct {
 	virtualHosted   bool   // the host name contains the bucket
 	isWebsite       bool   // the host name is a website endpoint
 	bodySHA256      string // set if the body was read before authentication
+
+	formHeader   http.Header // the headers of a browser's form, whose fields replace those of r; nil for other requests
+	stagesUpload bool        // the request begins a multipart upload or adds a part, and so changes no object
 
 	sig    *sigv4.Signature // nil for an anonymous request
 	user   *iam.Identity
@@ -100,6 +101,7 @@ func (q *request) serve() error {
 		return q.serveSTS()
 	}
 	if q.isForm() {
+		q.formHeader = q.r.Header
 		return q.postForm()
 	}
 	if err := q.authenticate(); err != nil {
@@ -110,6 +112,7 @@ func (q *request) serve() error {
 	if err != nil {
 		return err
 	}
+	q.stagesUpload = op.subresource == "uploads" || op.subresource == "uploadId" && op.method == http.MethodPut
 	done, release, err := runBlind(q, op)
 	defer release()
 	if done {
@@ -266,55 +269,6 @@ func (q *request) authorizeWith(action, key string, more map[string][]string, gr
 	q.cred = b.Cred(q.user, q.cred)
 	q.guard.track(usedPermission{r, q.bucket != nil, b.Name, granted})
 	return nil
-}
-
-// conditionKeys returns the values that policy conditions can test.
-func (q *request) conditionKeys() map[string][]string {
-	now := q.opts.Clock.Now().UTC()
-	c, values := map[string][]string{}, make([]string, 0, 8)
-	put := func(key, value string) {
-		values = append(values, value)
-		c[key] = slices.Clip(values[len(values)-1:])
-	}
-	put("aws:sourceip", audit.ClientAddress(q.r))
-	put("aws:securetransport", strconv.FormatBool(httpdoor.Client(q.r).TLS))
-	put("aws:currenttime", now.Format(time.RFC3339))
-	put("aws:epochtime", itoa(now.Unix()))
-	for _, h := range [...]struct{ key, header string }{
-		{"aws:useragent", "User-Agent"},
-		{"aws:referer", "Referer"},
-		{"s3:x-amz-acl", "X-Amz-Acl"},
-		{"s3:x-amz-copy-source", "X-Amz-Copy-Source"},
-		{"s3:x-amz-metadata-directive", "X-Amz-Metadata-Directive"},
-		{"s3:x-amz-server-side-encryption", sseHeader},
-		{"s3:x-amz-server-side-encryption-aws-kms-key-id", kmsKeyHeader},
-		{"s3:x-amz-server-side-encryption-customer-algorithm", customerAlgorithmHeader},
-		{"s3:x-amz-storage-class", "X-Amz-Storage-Class"},
-		{"s3:x-amz-content-sha256", "X-Amz-Content-Sha256"},
-		{"s3:x-amz-grant-read", "X-Amz-Grant-Read"},
-		{"s3:x-amz-grant-write", "X-Amz-Grant-Write"},
-		{"s3:x-amz-grant-full-control", "X-Amz-Grant-Full-Control"},
-		{"s3:if-none-match", "If-None-Match"},
-		{"s3:if-match", "If-Match"},
-	} {
-		if v := q.r.Header[h.header]; len(v) > 0 {
-			put(h.key, v[0])
-		}
-	}
-	for _, name := range []string{"prefix", "delimiter", "max-keys", "versionId"} {
-		if q.query.Has(name) {
-			put("s3:"+strings.ToLower(name), q.query.Get(name))
-		}
-	}
-	if q.sig != nil {
-		kind := "REST-HEADER"
-		if q.sig.Presigned {
-			kind = "REST-QUERY-STRING"
-		}
-		put("s3:signatureversion", q.sig.Version())
-		put("s3:authtype", kind)
-	}
-	return c
 }
 
 func (q *request) replyXML(status int, v any) error {

@@ -78,6 +78,10 @@ func (q *request) putPolicy() error {
 	if err == nil {
 		err = policy.CheckActions()
 	}
+	if err == nil {
+		stored, _ := q.bucket.authorizer.Policy() // nil if it is unreadable
+		err = policy.CheckDenials(stored)
+	}
 	if err != nil {
 		return apiErrorf("MalformedPolicy", "%v", err)
 	}

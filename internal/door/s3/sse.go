@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/strakefs/strake/internal/auth/access"
+	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/door/s3/ssec"
 )
@@ -223,8 +224,8 @@ func (q *request) deleteEncryption() error {
 	return q.updateSettingsAndReply(http.StatusNoContent, func(s *bucketSettings) { s.SSE, s.SSERule = "", encryptionRule{} })
 }
 
-// allowedAsUpload repeats a denied check for UploadPart or CompleteMultipartUpload with the upload's tags, lock and
-// encryption as condition keys. Clients send those headers only when they create the upload.
+// allowedAsUpload repeats a denied check for UploadPart or CompleteMultipartUpload with the upload's tags, lock, ACL,
+// encryption and the like as condition keys. Clients send those headers only when they create the upload.
 func allowedAsUpload(q *request, op *operation) bool {
 	if op.subresource != "uploadId" || op.action != "s3:PutObject" {
 		return false
@@ -242,6 +243,15 @@ func allowedAsUpload(q *request, op *operation) bool {
 	}
 	if u.Record.KMSKey != "" {
 		initial["s3:x-amz-server-side-encryption-aws-kms-key-id"] = []string{u.Record.KMSKey}
+	}
+	for key, value := range u.PolicyKeys {
+		initial[key] = []string{value}
+	}
+	if u.Conditions["If-None-Match"] == "*" && q.r.Header.Get("If-None-Match") == "" { // the completion then applies it
+		initial[iam.IfNoneMatchKey] = []string{"*"}
+	}
+	if match := u.Conditions["If-Match"]; match != "" && q.r.Header.Get("If-Match") == "" {
+		initial["s3:if-match"] = []string{match}
 	}
 	return len(initial) > 0 && q.authorizeWith(op.action, q.key, initial, false) == nil
 }

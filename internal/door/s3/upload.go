@@ -40,6 +40,9 @@ type upload struct {
 	// evaluated at once, and again on completion unless an earlier release serves that.
 	Conditions map[string]string `json:"if,omitempty"`
 
+	// PolicyKeys holds further condition keys of CreateMultipartUpload: see allowedAsUpload.
+	PolicyKeys map[string]string `json:"keys,omitempty"`
+
 	Encrypted encryptedUpload `json:"encrypted,omitzero"`
 }
 
@@ -48,7 +51,7 @@ func (q *request) createUpload() error {
 	if err != nil {
 		return err
 	}
-	u := upload{Key: q.key, Owner: q.user.Account()}
+	u := upload{Key: q.key, Owner: q.user.Account(), PolicyKeys: uploadKeys(q.r.Header)}
 	if u.Record, err = q.recordFromHeaders(); err != nil {
 		return err
 	}

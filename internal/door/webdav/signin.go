@@ -46,7 +46,7 @@ func (d *Door) signIn(r *http.Request) (*caller, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &caller{&access.Principal{Credential: credential, Conditions: httpdoor.Conditions(r)}, g}, nil
+	return &caller{&access.Principal{Credential: credential, Conditions: httpdoor.UploadConditions(r)}, g}, nil
 }
 
 func (d *Door) authenticate(r *http.Request) (access.Credential, error) {

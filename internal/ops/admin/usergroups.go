@@ -88,6 +88,9 @@ func (h *userAdmin) showPolicy(_ context.Context, req api.Named) (api.AccessPoli
 func (h *userAdmin) putPolicy(ctx context.Context, req api.AccessPolicyPut) (api.AccessPolicyStored, error) {
 	text, notes := iam.Adapt([]byte(req.Text), "")
 	_, err := h.revoking(ctx, func() error { return h.users.PutPolicy(ctx, req.Name, text) })
+	for _, flaw := range h.users.Flaws(req.Name) {
+		notes = append(notes, flaw.Text)
+	}
 	return api.AccessPolicyStored{Name: req.Name, Notes: notes}, err
 }
 
