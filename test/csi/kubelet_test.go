@@ -115,6 +115,14 @@ func playGroup(k *kube) {
 	is(at+"/dir/new", 2000, 0o600) // a walk would have changed it
 	k.publish(v, group("3000"), "third", false)
 	is(at+"/dir/new", 3000, 0o660)
+
+	existing := &spec.Volume{VolumeId: "existing", VolumeContext: map[string]string{"path": "/kubernetes/csi/volumes/group/data/dir", "protocol": "fuse"}}
+	there := k.give(existing, group("4000"), "guest", false)
+	is(there+"/new", 3000, 0o660)
+	existing.VolumeContext["applyFSGroup"] = "true"
+	k.publish(existing, group("4000"), "owner", false)
+	is(there+"/new", 4000, 0o660)
+	k.take(existing, "guest", "owner")
 	k.take(v, "root", "reader", "first", "second", "third")
 }
 

@@ -13,16 +13,31 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// applyGroupAttribute is the volume attribute that lets an fsGroup change the files of a volume with a path.
+const applyGroupAttribute = "applyFSGroup"
+
+// keepsGroups reports whether a volume is a directory that existed before. Its files belong to people outside the cluster, and
+// nothing could bring back their groups and modes.
+func keepsGroups(attributes map[string]string) bool {
+	apply, _ := strconv.ParseBool(attributes[applyGroupAttribute])
+	return attributes["path"] != "" && !apply
+}
+
+var errHasFiles = errors.New("the directory is not empty")
+
 // applyGroup applies a pod's fsGroup to the tree at dir, as kubelet does with fsGroupChangePolicy
 // OnRootMismatch: it does nothing if the root already has the right group and mode. The root is changed last,
-// so an interrupted walk is repeated.
-func applyGroup(ctx context.Context, dir, group string, log *slog.Logger) error {
+// so an interrupted walk is repeated. With onlyIfEmpty, it leaves a tree that has files as it is.
+func applyGroup(ctx context.Context, dir, group string, onlyIfEmpty bool, log *slog.Logger) error {
 	gid, err := strconv.ParseUint(group, 10, 32)
 	if err != nil || gid == math.MaxUint32 {
 		return fsapi.Errorf(fsapi.Invalid, "volume_mount_group %q is not the number of a group", group)
 	}
-	w := groupWalk{gid: uint32(gid)}
-	if err := w.run(ctx, dir); err != nil {
+	w := groupWalk{gid: uint32(gid), onlyIfEmpty: onlyIfEmpty}
+	if err := w.run(ctx, dir); errors.Is(err, errHasFiles) {
+		log.Warn("the pod's fsGroup is not applied to existing files. If the pod cannot use them, give it their group in "+
+			"supplementalGroups, or set the volume attribute "+applyGroupAttribute+`: "true"`, "group", gid)
+	} else if err != nil {
 		return fsapi.Errorf(fsapi.IO, "give the volume's files to fsGroup %s (with squash = \"root\", "+
 			"set driver.fsGroupPolicy=None in the Helm chart): %w", group, err)
 	}
@@ -35,8 +50,9 @@ func applyGroup(ctx context.Context, dir, group string, log *slog.Logger) error 
 // groupWalk sets the group and mode throughout a tree. Pods may modify the tree concurrently, so it uses
 // os.Root, which keeps their symlinks from escaping.
 type groupWalk struct {
-	gid     uint32
-	refused int // files that may not be changed, such as those under retention
+	gid         uint32
+	onlyIfEmpty bool // return errHasFiles instead of changing them
+	refused     int  // files that may not be changed, such as those under retention
 }
 
 func (w *groupWalk) run(ctx context.Context, dir string) error {
@@ -107,6 +123,9 @@ func (w *groupWalk) applyToChildren(ctx context.Context, parent *os.Root, name s
 	_ = f.Close()
 	if err != nil {
 		return err
+	}
+	if w.onlyIfEmpty && len(names) > 0 {
+		return errHasFiles
 	}
 	for _, name := range names {
 		if err := ctx.Err(); err != nil {

@@ -157,7 +157,7 @@ func (n *node) publish(ctx context.Context, r *spec.NodePublishVolumeRequest) er
 	_, readerOnly := accessMode(c)
 	readOnly := r.GetReadonly() || readerOnly
 	if group := c.GetMount().GetVolumeMountGroup(); group != "" && !readOnly {
-		if err := applyGroup(ctx, from, group, n.log.With("volume", r.GetVolumeId())); err != nil {
+		if err := applyGroup(ctx, from, group, keepsGroups(r.GetVolumeContext()), n.log.With("volume", r.GetVolumeId())); err != nil {
 			return err
 		}
 	}

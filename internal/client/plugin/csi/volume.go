@@ -102,17 +102,29 @@ func (s *volumes) provision(ctx context.Context, v *volume, from *contentSource)
 	if err != nil {
 		return err
 	}
-	if v.Parameters.Policy != "" {
-		if err := s.c.SetPolicy(ctx, v.id.volume, v.id.pendingPath(), v.Parameters.Policy); err != nil {
-			return err
-		}
-	}
-	if !v.Disk {
-		if err := s.setQuota(ctx, v.id.volume, v.id.pendingPath(), v.size); err != nil {
-			return err
-		}
+	if err := s.applyClass(ctx, v, from != nil); err != nil {
+		return err
 	}
 	return s.commit(ctx, v)
+}
+
+// applyClass gives a pending volume the storage policy and the quota of its request. They replace those that a clone has from its
+// source, which may be of another class.
+func (s *volumes) applyClass(ctx context.Context, v *volume, isClone bool) error {
+	at, policy := v.id.pendingPath(), v.Parameters.Policy
+	if isClone {
+		policy = "all=inherit " + policy
+	}
+	if policy != "" {
+		if err := s.c.SetPolicy(ctx, v.id.volume, at, policy); err != nil {
+			return err
+		}
+	}
+	if v.Disk || v.size == 0 && !isClone {
+		return nil
+	}
+	_, err := client.Invoke(ctx, s.c, apiv1.SetQuota, api.QuotaSet{Volume: v.id.volume, Path: at, Bytes: v.size})
+	return err
 }
 
 // ensureLayout creates the driver's directories. It creates a missing Strake volume only if that is the

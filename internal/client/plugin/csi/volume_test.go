@@ -72,3 +72,33 @@ func TestRecordStaysInTrashWithContent(t *testing.T) {
 		}
 	}
 }
+
+func TestCloneGetsItsOwnClass(t *testing.T) {
+	ctx, data := t.Context(), t.TempDir()
+	harness.Serve(t, exec.Command(harness.Program(t), "serve", "--data", data, "--listen", "off"))
+	s := &volumes{server{client.Dial("", "", data)}, "v"}
+	for kind, disk := range map[string]bool{"files": false, "disk": true} {
+		source := volume{id: id{"v", kind}, size: 1 << 20, volumeRecord: volumeRecord{Disk: disk, Parameters: parameters{Policy: "ack=async trash=off"}}}
+		from := &contentSource{path: source.id.dataPath(disk), disk: disk, size: source.size}
+		err := s.provision(ctx, &source, nil)
+		if err == nil && !disk {
+			_, err = client.Invoke(ctx, s.c, apiv1.SetQuota, api.QuotaSet{Volume: "v", Path: from.path, Bytes: source.size, Inodes: 5})
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		for name, policy := range map[string]string{"-plain": "", "-kept": "trash=7d"} {
+			v := volume{id: id{"v", kind + name}, size: 2 << 20, volumeRecord: volumeRecord{Disk: disk, Parameters: parameters{Policy: policy}}}
+			if err := s.provision(ctx, &v, from); err != nil {
+				t.Fatal(err)
+			}
+			shown, err := client.Invoke(ctx, s.c, apiv1.ShowPolicy, api.PathReq{Volume: "v", Path: v.id.dataPath(disk)})
+			if err != nil || shown.Explicit != policy {
+				t.Errorf("%s has the policy %q, %v; want %q", v.id, shown.Explicit, err, policy)
+			}
+			if q, err := s.c.Quota(ctx, "v", v.id.dataPath(disk)); !disk && (err != nil || q.Bytes != v.size || q.Inodes != 0) {
+				t.Errorf("%s has the quota %+v, %v", v.id, q, err)
+			}
+		}
+	}
+}
