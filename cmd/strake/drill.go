@@ -74,7 +74,7 @@ func (c *drillCmd) request() (req api.Drill, err error) {
 			err = fsapi.Errorf(fsapi.Invalid, "the key file %s is empty", c.KeyFile)
 		}
 	case c.PasswordFile != "":
-		if req.Password, err = readPassword(c.PasswordFile, "", ""); err == nil && req.Password == "" {
+		if req.Password, err = readExactPassword(c.PasswordFile, "", ""); err == nil && req.Password == "" {
 			err = fsapi.Errorf(fsapi.Invalid, "the password file %s is empty", c.PasswordFile)
 		}
 	default:

@@ -39,7 +39,7 @@ func (c *keyPasswdCmd) Run(g *globals) error {
 	if c.OldFile == "" && g.Server == "" {
 		c.OldFile = generatedPassword(g.Data)
 	}
-	old, err := readPassword(c.OldFile, "Old password: ", "--old-file")
+	old, err := readExactPassword(c.OldFile, "Old password: ", "--old-file")
 	if err != nil {
 		return err
 	}
@@ -95,7 +95,7 @@ type keyUnlockCmd struct {
 
 // newPassword reads a new password from a file, or prompts for it twice.
 func newPassword(file string) (string, error) {
-	fresh, err := readPassword(file, "New password: ", "--new-file")
+	fresh, err := readExactPassword(file, "New password: ", "--new-file")
 	if err != nil || file != "" {
 		return fresh, err
 	}
@@ -106,9 +106,20 @@ func newPassword(file string) (string, error) {
 	return fresh, err
 }
 
-// readPassword reads a password from file, or prompts for it if file is empty. Without a terminal it returns an
-// error that suggests flag.
+// readPassword is readExactPassword without the blanks at the end of a file, which nobody sees there or would type.
 func readPassword(file, prompt, flag string) (string, error) {
+	exact, err := readExactPassword(file, prompt, flag)
+	trimmed := string(textfile.TrimEnd([]byte(exact)))
+	if file == "" || trimmed == exact || trimmed == "" {
+		return exact, err
+	}
+	printWarning("the white space at the end of " + file + " is not taken as part of the secret")
+	return trimmed, nil
+}
+
+// readExactPassword reads a password from file, or prompts for it if file is empty. Without a terminal it returns an
+// error that suggests flag. It is for passwords that the server trims itself, after trying them as they are.
+func readExactPassword(file, prompt, flag string) (string, error) {
 	if file != "" {
 		b, err := textfile.Read(file)
 		if err != nil {

@@ -23,7 +23,7 @@ func (c *keyUnlockCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	password, err := readPassword(c.PasswordFile, "Password of the store: ", "--password-file")
+	password, err := readExactPassword(c.PasswordFile, "Password of the store: ", "--password-file")
 	if err != nil {
 		return err
 	}

@@ -59,7 +59,7 @@ func (c *userPasswdCmd) Run(g *globals) error {
 	}
 	req := api.PasswordChange{User: name}
 	if !me.Admin && me.HasPassword || c.OldFile != "" {
-		if req.Old, err = readPassword(c.OldFile, "Present password: ", "--old-file"); err != nil {
+		if req.Old, err = readExactPassword(c.OldFile, "Present password: ", "--old-file"); err != nil {
 			return err
 		}
 	}

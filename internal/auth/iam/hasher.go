@@ -4,12 +4,15 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/subtle"
+	"slices"
 	"sync"
 	"sync/atomic"
 
 	"golang.org/x/crypto/argon2"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/namekey"
+	"github.com/strakefs/strake/internal/core/textfile"
 )
 
 // The cost of new hashes, as OWASP's Password Storage Cheat Sheet recommends it for Argon2id.
@@ -44,7 +47,7 @@ type Hasher struct {
 	waiting atomic.Int32
 }
 
-// Hash hashes a password with a new salt. It returns fsapi.Busy if too many calls are waiting.
+// Hash hashes a password in Unicode normal form C, with a new salt. It returns fsapi.Busy if too many calls are waiting.
 func (h *Hasher) Hash(ctx context.Context, password string) (PasswordHash, error) {
 	p := unmatchable()
 	rand.Read(p.Salt)
@@ -53,7 +56,7 @@ func (h *Hasher) Hash(ctx context.Context, password string) (PasswordHash, error
 		return PasswordHash{}, err
 	}
 	defer release()
-	p.Sum = p.sum(password)
+	p.Sum = p.sum(namekey.Normal(password))
 	return p, nil
 }
 
@@ -91,9 +94,15 @@ func (p *PasswordHash) sum(password string) []byte {
 	return argon2.IDKey([]byte(password), p.Salt, p.Passes, p.MemoryKiB, 1, hashLen)
 }
 
+// matches also tries the other Unicode normal forms, since earlier releases hashed a password as it came. And it tries the
+// password without trailing blanks, which a script may read from the file that they were dropped from when it was set.
 func (p *PasswordHash) matches(password string) bool {
 	if p.Passes == 0 || p.Passes > maxPasses || p.MemoryKiB > maxMemoryKiB {
 		return false
 	}
-	return subtle.ConstantTimeCompare(p.sum(password), p.Sum) == 1
+	forms := namekey.Spellings(password)
+	if trimmed := string(textfile.TrimEnd([]byte(password))); trimmed != password {
+		forms = append(forms, namekey.Normal(trimmed))
+	}
+	return slices.ContainsFunc(forms, func(form string) bool { return subtle.ConstantTimeCompare(p.sum(form), p.Sum) == 1 })
 }

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/crypto/argon2"
+
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
@@ -103,6 +105,25 @@ func TestPortableKeepsCreationAndJoinTimes(t *testing.T) {
 		then, existed := there.AsOf(start.Add(time.Duration(hour)*time.Hour + time.Minute))
 		if existed != (hour >= 1) || then.HasShares() != (hour >= 2) {
 			t.Errorf("hour %d: existed %v, has the share %v", hour, existed, then.HasShares())
+		}
+	}
+}
+
+func TestPasswordInEitherEncoding(t *testing.T) {
+	const composed, decomposed = "correct B\u00e4r", "correct Ba\u0308r"
+	r := newRig(t)
+	r.ok(r.CreatePerson(t.Context(), iam.User{Name: "ann"}, decomposed))
+	for _, typed := range []string{composed, decomposed, decomposed + " "} {
+		r.ok(r.VerifyPassword(t.Context(), "ann", typed, ""))
+	}
+	r.fails(fsapi.Unauthorized, r.VerifyPassword(t.Context(), "ann", "correct Bar", ""))
+
+	// Earlier releases hashed what they got.
+	for stored, typed := range map[string]string{decomposed: composed, decomposed + " ": decomposed + " "} {
+		old := iam.PasswordHash{Passes: 1, MemoryKiB: 8, Salt: []byte("a salt")}
+		old.Sum = argon2.IDKey([]byte(stored), old.Salt, 1, 8, 1, 32)
+		if ok, err := r.Hasher().Verify(t.Context(), old, typed); !ok {
+			t.Errorf("%+q for %+q: %v", typed, stored, err)
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/crypto/md4" //nolint:staticcheck // NTLM is defined with it
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/namekey"
 	"github.com/strakefs/strake/internal/core/sealed"
 )
 
@@ -91,7 +92,7 @@ func (m SMB) seal(name, password string, salt []byte) []byte {
 	if !m.t.state().smb {
 		return nil
 	}
-	return sealed.Cipher(m.t.storeKey, salt, ntInfo).Seal(nil, sealed.Nonce(0, true), ntHash(password), []byte(name))
+	return sealed.Cipher(m.t.storeKey, salt, ntInfo).Seal(nil, sealed.Nonce(0, true), ntHash(namekey.Normal(password)), []byte(name))
 }
 
 func ntHash(password string) []byte {

@@ -11,10 +11,12 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"golang.org/x/term"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/namekey"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/textfile"
 )
@@ -210,7 +212,7 @@ func decodePassword(saved []byte) []byte {
 
 // passwordVariants returns the forms in which a password may have wrapped a keyring, the most likely first.
 // Keyrings of format 1 may be wrapped with the raw bytes of a file, or with invalid UTF-8 replaced by JSON
-// encoding. Usually all forms coincide.
+// encoding. Accents may have been in another Unicode normal form. Usually all forms coincide.
 func passwordVariants(saved []byte) [][]byte {
 	list := [][]byte{normalizePassword(saved)}
 	add := func(s []byte) {
@@ -222,6 +224,11 @@ func passwordVariants(saved []byte) [][]byte {
 		add(s)
 		add(bytes.TrimRight(s, "\r\n"))
 		add(textfile.TrimEnd(s))
+	}
+	if utf8.RuneCount(list[0]) < len(list[0]) { // a string cannot be wiped, so make none without need
+		for _, spelling := range namekey.Spellings(string(list[0])) {
+			add([]byte(spelling))
+		}
 	}
 	return list
 }
