@@ -2,7 +2,8 @@
 // rsync's --exclude and --exclude-from. Patterns and paths are bytes in any encoding.
 //
 // Where rsync accepts a malformed pattern and then matches nothing, such as "[a-z",
-// this package reports an error.
+// this package reports an error. And unlike in rsync, a pattern matches the names that
+// look like it: in the other Unicode normal form, and with its brackets as they stand.
 //
 // It owns: the syntax of patterns and the order of rules. It must not know file systems.
 package exclude
@@ -14,6 +15,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/strakefs/strake/internal/core/namekey"
 	"github.com/strakefs/strake/internal/core/textfile"
 )
 
@@ -44,8 +46,36 @@ func (l *List) Add(pattern string) error {
 	if err != nil {
 		return fmt.Errorf("pattern %q: %w", pattern, err)
 	}
-	l.rules = append(l.rules, r)
+	rules := []rule{r}
+	for _, other := range otherReadings(pattern) {
+		if r, err := parseRule(other.pattern); err == nil {
+			r.normalize = other.normalize
+			rules = append(rules, r)
+		}
+	}
+	l.rules = append(l.rules, rules...)
 	return nil
+}
+
+// reading is a further meaning of a pattern.
+type reading struct {
+	pattern   string
+	normalize bool // see rule
+}
+
+// otherReadings returns the patterns for the names that look like pattern, but that rsync would not match with it.
+func otherReadings(pattern string) (list []reading) {
+	forms := []string{pattern}
+	if strings.Contains(pattern, "[") && !strings.Contains(pattern, `\`) { // as in "Photos [2020]"
+		forms = append(forms, strings.ReplaceAll(pattern, "[", `\[`))
+		list = append(list, reading{pattern: forms[1]})
+	}
+	for _, form := range forms {
+		if len(namekey.Spellings(form)) > 1 {
+			list = append(list, reading{namekey.Normal(form), true})
+		}
+	}
+	return list
 }
 
 // AddFrom adds each line of r, as rsync's --exclude-from does. It skips empty lines and
@@ -101,8 +131,9 @@ func (l *List) Match(path string, isDir bool) bool {
 
 // rule is one pattern and the part of a path that it applies to.
 type rule struct {
-	include bool
-	dirOnly bool // the pattern ended in "/"
+	include   bool
+	normalize bool // the pattern is in Unicode normal form C, and is matched with the path in that form
+	dirOnly   bool // the pattern ended in "/"
 	// components is how many of the last names of a path the pattern must match; 0 is all of them.
 	components int
 	anyStart   bool // the match may also begin after any slash
@@ -155,6 +186,9 @@ func (r *rule) match(path string, isDir bool) bool {
 			start = strings.LastIndexByte(path[:start], '/')
 		}
 		path = path[start+1:]
+	}
+	if r.normalize {
+		path = namekey.Normal(path)
 	}
 	if r.glob == nil {
 		return path == r.literal

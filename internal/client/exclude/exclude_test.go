@@ -127,3 +127,21 @@ func FuzzList(f *testing.F) {
 		}
 	})
 }
+
+func TestPatternMatchesWhatLooksLikeIt(t *testing.T) {
+	for pattern, paths := range map[string]map[string]bool{
+		"B\u00fcro":               {"a/Bu\u0308ro": true, "B\u00fcro": true, "Buro": false},
+		"/Bu\u0308ro/L\u00f6hne*": {"B\u00fcro/Lo\u0308hne 1": true, "a/B\u00fcro/L\u00f6hne": false},
+		"M\u00e4rz [2020]/*.tmp":  {"Ma\u0308rz [2020]/a.tmp": true, "M\u00e4rz 2/a.tmp": true, "M\u00e4rz [2020]/a": false},
+	} {
+		var l exclude.List
+		if err := l.Add(pattern); err != nil {
+			t.Fatal(err)
+		}
+		for path, want := range paths {
+			if l.Match(path, false) != want {
+				t.Errorf("%+q on %+q: want %v", pattern, path, want)
+			}
+		}
+	}
+}

@@ -113,7 +113,9 @@ func TestAgainstRsync(t *testing.T) {
 		for range 1 + r.IntN(8) {
 			line := fmt.Sprintln(randomPattern(r, paths))
 			rules += line
-			_ = l.AddFrom(strings.NewReader(line))
+			if l.AddFrom(strings.NewReader(line)) == nil && !strings.Contains(line, `\`) { // brackets also stand for themselves
+				rules += strings.ReplaceAll(line, "[", `\[`)
+			}
 		}
 		listed := listedByRsync(t, root, rules)
 		if len(listed) <= len(paths) {

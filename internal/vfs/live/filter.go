@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/namekey"
 )
 
 // Filter selects the calls that match all of its non-zero fields. Setting a field that applies only to the File
@@ -17,7 +18,7 @@ import (
 type Filter struct {
 	Layers []Layer  // empty: all
 	Ops    []string // empty: all
-	// Path selects a file, or a directory and everything below it. If it contains *, ? or [, it is a pattern
+	// Path selects a file, or a directory and everything below it. If it contains *, ? or [, it is also a pattern
 	// for path.Match, which applies to the whole path, or to the last name if the pattern has no slash.
 	Path   string
 	Volume string
@@ -75,12 +76,15 @@ func (f *Filter) matchesEvent(e *Event) bool {
 
 // matchesPath reports whether the path name matches a pattern as described at Filter.Path.
 func matchesPath(pattern, name string) bool {
+	pattern, name = namekey.Normal(pattern), namekey.Normal(name)
 	if strings.ContainsAny(pattern, `*?[\`) {
+		part := name
 		if !strings.Contains(pattern, "/") {
-			name = path.Base(name)
+			part = path.Base(name)
 		}
-		ok, _ := path.Match(pattern, name) // Check has validated the pattern
-		return ok
+		if ok, _ := path.Match(pattern, part); ok || part == pattern { // Check has validated the pattern
+			return true
+		}
 	}
 	pattern = "/" + strings.Trim(pattern, "/")
 	return name == pattern || pattern == "/" && name != "" || strings.HasPrefix(name, pattern+"/")

@@ -86,3 +86,13 @@ func TestFilter(t *testing.T) {
 		}
 	}
 }
+
+func TestPathMatchesWhatLooksLikeIt(t *testing.T) {
+	for pattern, name := range map[string]string{
+		"/[2024] Rome": "/[2024] Rome/a.jpg", "a[1].txt": "/dir/a[1].txt", "/B\u00fcro": "/Bu\u0308ro/a", "*u\u0308*": "/B\u00fcro",
+	} {
+		if !matchesPath(pattern, name) {
+			t.Errorf("%+q does not match %+q", pattern, name)
+		}
+	}
+}
