@@ -189,9 +189,14 @@ func run(args []string) int {
 		return exitCode(ctx, err)
 	}
 	respellNames(&c.globals, k)
+	warnOfDashFile(k)
+	if err := preferDeletedNames(&c.globals, k.Selected()); err != nil {
+		return exitCode(ctx, err)
+	}
 	if err := volumePaths(&c.globals, k.Selected()); err != nil {
 		return exitCode(ctx, err)
 	}
+	respellPaths(&c.globals, k.Selected())
 	err = k.Run(&c.globals)
 	err = blameEnvironment(k, c.explainLocked(err))
 	return exitCode(ctx, withOutcomeHint(k.Selected(), err))

@@ -56,6 +56,7 @@ func refuseEmptyPath(k *kong.Context) error {
 var nameLists = map[string]string{
 	"volume": apiv1.ListVolumes.Path, "drive": apiv1.ListDrives.Path, "token": apiv1.ListTokens.Path,
 	"group": apiv1.ListUserGroups.Path, "no-group": apiv1.ListUserGroups.Path,
+	"access-policy": apiv1.ListAccessPolicies.Path, "policy": apiv1.ListAccessPolicies.Path, "no-policy": apiv1.ListAccessPolicies.Path,
 }
 
 // respellNames replaces a name by the stored one that looks the same, but is in another Unicode normal form. The server
@@ -84,13 +85,23 @@ func respellName(g *globals, list string, v reflect.Value) {
 	if list == "" || v.Kind() != reflect.String || len(namekey.Spellings(v.String())) == 1 {
 		return
 	}
-	type lists struct{ Volumes, Drives, Groups, Tokens []struct{ Name string } }
+	type lists struct{ Volumes, Drives, Groups, Tokens, Policies []struct{ Name string } }
 	all, _ := client.Call[lists](g.ctx, g.client(), "GET", list, nil) // without it, the name stays as typed
 	stored := map[string]bool{}
-	for _, one := range slices.Concat(all.Volumes, all.Drives, all.Groups, all.Tokens) {
+	for _, one := range slices.Concat(all.Volumes, all.Drives, all.Groups, all.Tokens, all.Policies) {
 		stored[one.Name] = true
 	}
 	v.SetString(namekey.Find(stored, v.String()))
+}
+
+// warnOfDashFile warns if a command takes "-" for a standard stream, although the current directory has a file of that name.
+func warnOfDashFile(k *kong.Context) {
+	if !slices.Contains(k.Args, "-") {
+		return
+	}
+	if _, err := os.Lstat("-"); err == nil {
+		printWarning("- usually means standard input or output: write ./- for the file of that name")
+	}
 }
 
 // blameEnvironment names the variable in an error that objects to a flag whose value came from the environment.

@@ -226,14 +226,20 @@ func (r *Resolver) checkBare(ctx context.Context, typed string, deleted bool) er
 	return nil
 }
 
+// wasDeleted reports whether name in dir appears among the newest trash entries that the caller can see.
+func (r *Resolver) wasDeleted(ctx context.Context, dir Target, name string) bool {
+	p := path.Join(dir.Path, name)
+	trash, _ := client.Invoke(ctx, r.client(), apiv1.ListTrash, api.TrashList{Volume: dir.Volume, Path: dir.Path, Trees: true, Limit: 1000})
+	return slices.ContainsFunc(trash.Entries, func(e api.TrashEntry) bool { return strings.HasPrefix(p+"/", path.Join("/", e.Path)+"/") })
+}
+
 // hadName reports whether name in dir appears among the newest trash entries or in a snapshot that the caller can
 // see.
 func (r *Resolver) hadName(ctx context.Context, dir Target, name string) bool {
-	p := path.Join(dir.Path, name)
-	trash, _ := client.Invoke(ctx, r.client(), apiv1.ListTrash, api.TrashList{Volume: dir.Volume, Path: dir.Path, Trees: true, Limit: 1000})
-	if slices.ContainsFunc(trash.Entries, func(e api.TrashEntry) bool { return strings.HasPrefix(p+"/", path.Join("/", e.Path)+"/") }) {
+	if r.wasDeleted(ctx, dir, name) {
 		return true
 	}
+	p := path.Join(dir.Path, name)
 	old, _ := client.Invoke(ctx, r.client(), apiv1.ListVersions, api.PathReq{Volume: dir.Volume, Path: p})
 	if len(old.Versions)+len(old.Folder) > 0 {
 		return true

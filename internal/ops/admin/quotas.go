@@ -50,12 +50,16 @@ func (h *quotaAdmin) endpoints() []rest.Endpoint {
 	}
 }
 
-// owner resolves the name of a user or group. A number is taken as a uid or gid, even if no Strake user has it.
+// owner resolves the name of a user or group. A number that is nobody's name is taken as a uid or gid, even if no
+// Strake user has it.
 func (h *quotaAdmin) owner(user, group string) (fsapi.Owner, error) {
 	if (user == "") == (group == "") {
 		return fsapi.Owner{}, fsapi.Errorf(fsapi.Invalid, "name either a user or a group")
 	}
-	if id, err := strconv.ParseUint(user+group, 10, 32); err == nil {
+	groups := h.users.Groups()
+	i := slices.IndexFunc(groups, func(g iam.Group) bool { return g.Name == group })
+	_, noUser := h.users.User(user)
+	if id, err := strconv.ParseUint(user+group, 10, 32); err == nil && i < 0 && noUser != nil {
 		return fsapi.Owner{Group: group != "", ID: uint32(id)}, nil
 	}
 	if user != "" {
@@ -75,8 +79,6 @@ func (h *quotaAdmin) owner(user, group string) (fsapi.Owner, error) {
 		}
 		return fsapi.Owner{ID: u.Uid}, nil
 	}
-	groups := h.users.Groups()
-	i := slices.IndexFunc(groups, func(g iam.Group) bool { return g.Name == group })
 	switch {
 	case i < 0:
 		return fsapi.Owner{}, fsapi.Errorf(fsapi.NotExist, "there is no group %q: 'strake group list' shows them. "+
