@@ -144,7 +144,7 @@ func (s *server) checker() *health.Checker {
 			if err != nil {
 				return own, err
 			}
-			return slices.Concat(own, sites, certs.Problems(s.certificates(), st.Clock.Now()), k.routes.Problems(),
+			return slices.Concat(own, sites, certs.Problems(s.certificates(), st.Clock.Now()), k.routes.Problems(), s.policyProblems(ctx),
 				k.admin.Buckets.Problems(), k.notices.Problems()), nil
 		},
 	}
