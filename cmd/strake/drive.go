@@ -57,6 +57,7 @@ type driveAddCmd struct {
 	Spindown     bool          `help:"Let the disk spin down: background jobs use it only in batches, and reads prefer other copies."`
 	Cache        sizeFlag      `help:"Size of the local disk cache for reads from this drive." placeholder:"SIZE"`
 	TakeOver     bool          `help:"Use a location that belongs to another store or another copy of this one, which can then no longer use it. Another store's files do not appear here, but stay readable with its recovery kit."`
+	yesFlag
 }
 
 func (c *driveAddCmd) Run(g *globals) error {
@@ -68,7 +69,7 @@ func (c *driveAddCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	d, err := client.Invoke(g.ctx, g.client(), apiv1.AddDrive, api.DriveAdd{
+	d, err := postConfirmed(g, c.yesFlag, apiv1.AddDrive, api.DriveAdd{
 		Name: c.Name, Path: config.NewDriveAt(os.Getenv, path), Keys: keys, Tier: c.Tier, Domain: c.Domain, ReserveBytes: int64(c.Reserve), TakeOver: c.TakeOver,
 		DriveLimits: api.DriveLimits{
 			Quota: int64(c.Quota), Rate: int64(c.Rate), RateSchedule: c.RateSchedule, Calls: c.Calls,

@@ -63,6 +63,8 @@ func (c *serveCmd) Run(g *globals) error {
 			return err
 		}
 		defer unlock()
+	} else if err := confirmTakeover(g, cfg); err != nil {
+		return err
 	}
 	return runServer(g, cfg)
 }
@@ -93,6 +95,9 @@ func (c *initCmd) Run(g *globals) error {
 	}
 	if c.Unencrypted {
 		cfg.Volume.Cipher = "none"
+	}
+	if err := refuseTakeover(g, cfg, "the store exists already"); err != nil {
+		return err
 	}
 	if err := daemon.Init(g.ctx, cfg, os.Stdout); err != nil {
 		return err
