@@ -228,9 +228,12 @@ func (sc *scene) crosses(c *credential, from, to string) bool {
 	return (!c.owns(from) || !c.owns(to)) && !slices.Equal(sc.place(from).sharesFor(c, reading), sc.place(to).sharesFor(c, reading))
 }
 
-// hasHardLinks reports whether a path is a file with several names, or a directory with such a file.
-func (sc *scene) hasHardLinks(p string) bool {
-	return slices.ContainsFunc(sc.tree(p), func(p string) bool { return len(sc.names(sc.at(p))) > 1 })
+// hasLinksOutside reports whether a file at or below a path has another name elsewhere.
+func (sc *scene) hasLinksOutside(top string) bool {
+	tree := sc.tree(top)
+	return slices.ContainsFunc(tree, func(p string) bool {
+		return slices.ContainsFunc(sc.names(sc.at(p)), func(name string) bool { return !slices.Contains(tree, name) })
+	})
 }
 
 // namesDiffer reports whether some names of the file at a path pass a test, and others do not.

@@ -109,7 +109,7 @@ func move(w *world, s step) error {
 		return errSkip
 	}
 	err := by.rename(s.path, s.to)
-	crossing := sc.hasHardLinks(s.path) && sc.crosses(by.credential, path.Dir(s.path), path.Dir(s.to))
+	crossing := sc.hasLinksOutside(s.path) && sc.crosses(by.credential, path.Dir(s.path), path.Dir(s.to))
 	switch {
 	case !sc.mayRemove(by.credential, s.path) || !sc.may(by.credential, writing, s.to):
 		if crossing && isCrossDevice(err) {
@@ -118,7 +118,7 @@ func move(w *world, s step) error {
 		return expect(false, err)
 	case crossing:
 		return expectCrossing(err)
-	case isCrossDevice(err) && sc.hasHardLinks(s.path) && sc.crosses(by.credential, s.path, s.to):
+	case isCrossDevice(err) && sc.hasLinksOutside(s.path) && sc.crosses(by.credential, s.path, s.to):
 		return nil // the directory has a share of its own, which may count as left behind
 	}
 	for _, l := range sc.linksTo(n) {

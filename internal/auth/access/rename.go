@@ -162,7 +162,15 @@ func (d *decision) allowMove(m *move) error {
 	}
 	// Versions stay at their keys, unless the whole bucket moves.
 	t := treeMove{decision: d, c: d.cred(m.c), discard: m.source == m.target, versionsStay: d.bucket.versioned && !m.topLevel, crosses: crosses}
-	return t.allowContents(m.source, m.target, m.attr.Ino, dir)
+	if err := t.allowContents(m.source, m.target, m.attr.Ino, dir); err != nil {
+		return err
+	}
+	for _, f := range t.linked {
+		if f.moved != f.names {
+			return errLinkCrosses(f.path)
+		}
+	}
+	return nil
 }
 
 // treeMove checks every entry that a user's rename moves.
@@ -172,6 +180,13 @@ type treeMove struct {
 	discard      bool // the target is a temporary name, under which the tree will be discarded
 	versionsStay bool
 	crosses      bool // see crossesShare
+	linked       map[fsapi.Ino]linkedFile
+}
+
+// linkedFile is a file with hard links in a tree that crosses a share. It may cross only with all its names.
+type linkedFile struct {
+	path         string
+	names, moved uint32
 }
 
 func (t *treeMove) allowContents(source, target string, ino fsapi.Ino, dir bool) error {
@@ -185,7 +200,10 @@ func (t *treeMove) allowContents(source, target string, ino fsapi.Ino, dir bool)
 		}
 		a, err := t.v.fs.Getattr(t.ctx, ino)
 		if err == nil && a.Nlink > 1 {
-			return errLinkCrosses(source)
+			if t.linked == nil {
+				t.linked = map[fsapi.Ino]linkedFile{}
+			}
+			t.linked[ino] = linkedFile{source, a.Nlink, t.linked[ino].moved + 1}
 		}
 		return unlessMissing(err)
 	case t.discard:
