@@ -42,6 +42,9 @@ func (c *putCmd) Run(g *globals) error {
 	for _, f := range from {
 		dst := to
 		if into {
+			if _, err := os.Lstat(f); f == "-" && err == nil { // as after put * DIR
+				f = "./-"
+			}
 			if f == "-" {
 				return fsapi.Errorf(fsapi.Invalid, "standard input has no name: give a file name, as in %s", path.Join(to, "name.txt"))
 			}
