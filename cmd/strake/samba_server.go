@@ -144,6 +144,9 @@ func (c *sambaEnableCmd) follow(g *globals, s samba.Samba, server *client.Client
 			list, err := client.Invoke(ctx, server, apiv1.ListSambaUsers, api.Empty{})
 			return list.Users, err
 		},
+		Events: func(ctx context.Context, u api.SambaUser, fn func(*api.Event)) error {
+			return server.SambaEvents(ctx, c.Volume, u.ID, fn)
+		},
 		Mount: func(ctx context.Context, m samba.Mount) error {
 			volume, path := c.Volume, apiv1.SambaSession.Root()
 			if m.Backups {

@@ -191,7 +191,7 @@ var layers = []layer{
 	{pkg: "client/exclude"},
 	{pkg: "client/plugin/*", imports: "client client/fusemount client/kernelmount transport/wire/nbd"},
 	{pkg: "client/pod", imports: "core/config client"},
-	{pkg: "client/samba", imports: "core/osfs"},
+	{pkg: "client/samba", imports: "core/osfs vfs"},
 	{pkg: "client/s3migrate", imports: "auth/minio transport/wire/*"},
 	{pkg: "client/validate"},
 	{pkg: "client/volumepath", imports: "client"},

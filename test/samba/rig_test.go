@@ -22,25 +22,6 @@ const (
 	colleague = "_apt"
 )
 
-// need skips the test where Samba is not there as the configuration wants it.
-func need(t *testing.T) {
-	t.Helper()
-	harness.Slow(t)
-	harness.FUSE(t)
-	for _, p := range []string{"smbd", "smbclient", "smbpasswd"} {
-		harness.Tool(t, p)
-	}
-	out, err := exec.Command("smbd", "-b").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, modules, _ := strings.Cut(string(out), "MODULESDIR: ")
-	modules, _, _ = strings.Cut(modules, "\n")
-	if _, err := os.Stat(filepath.Join(modules, "vfs", "fruit.so")); err != nil {
-		harness.Missing(t, "samba-vfs-modules")
-	}
-}
-
 // rig is a Strake server with a mount, and an smbd that serves it.
 type rig struct {
 	t      *testing.T
@@ -56,7 +37,7 @@ type rig struct {
 // start starts both, until the test ends.
 func start(t *testing.T) *rig {
 	t.Helper()
-	need(t)
+	harness.Samba(t)
 	r := &rig{t: t, dir: t.TempDir()}
 	r.mount = filepath.Join(r.dir, "mount")
 	r.strake = harness.Program(t)

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"fmt"
 	"io"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -13,34 +12,6 @@ import (
 
 	"github.com/strakefs/strake/test/harness"
 )
-
-// programEnv has the path of strake in the process that has namespaces of its own.
-const programEnv = "STRAKE_SAMBA_PROGRAM"
-
-// isolate runs the test again with its own network, processes, /etc and directories of Samba. It reports
-// whether this is that run.
-func isolate(t *testing.T) bool {
-	t.Helper()
-	if os.Getenv(programEnv) != "" && os.Getpid() == 1 {
-		return true
-	}
-	need(t)
-	harness.Root(t)
-	if out, err := exec.Command("unshare", "--net", "--mount", "--pid", "--fork", "true").CombinedOutput(); err != nil {
-		harness.Missing(t, fmt.Sprintf("namespaces: %s", out))
-	}
-	const prepare = `set -e; ip link set lo up; cp -a /etc "$0/etc"; mount --bind "$0/etc" /etc
-		umount -a -l -c -t fuse.strake || true # those of other tests may hang, and smbd calls statfs on every mount
-		for d in /run /var/lib/samba /var/cache/samba /var/log; do mount -t tmpfs -o mode=755 none $d; done
-		mkdir /run/samba /var/lib/samba/private /var/log/samba; exec "$@"`
-	cmd := exec.CommandContext(t.Context(), "unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc",
-		"sh", "-c", prepare, t.TempDir(), os.Args[0], "-test.v", "-test.timeout=5m", "-test.run=^"+t.Name()+"$")
-	cmd.Env = append(os.Environ(), programEnv+"="+harness.Program(t))
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Errorf("%v\n%s", err, out)
-	}
-	return false
-}
 
 // household is a server with people, and a Samba that had a share and a user before.
 type household struct {
@@ -54,10 +25,10 @@ const (
 	before = "[global]\nserver role = standalone server\nobey pam restrictions = yes\ndisable netbios = yes\nload printers = no\n[media]\npath = /usr/share\n"
 )
 
-// newHousehold starts Samba, in the run that isolate made.
+// newHousehold starts Samba, in the run that harness.OwnSamba made.
 func newHousehold(t *testing.T) *household {
 	t.Helper()
-	h := &household{rig: &rig{t: t, dir: t.TempDir(), strake: os.Getenv(programEnv)}}
+	h := &household{rig: &rig{t: t, dir: t.TempDir(), strake: harness.Program(t)}}
 	h.data = filepath.Join(h.dir, "data")
 	h.sh(before, "tee", conf)
 	h.sh("theirs\ntheirs\n", "smbpasswd", "-s", "-a", user)
@@ -120,7 +91,7 @@ func (h *household) connect(login string) func(command string) string {
 }
 
 func TestUsersFollow(t *testing.T) {
-	if !isolate(t) {
+	if !harness.OwnSamba(t) {
 		return
 	}
 	h := newHousehold(t)
@@ -205,5 +176,43 @@ func TestUsersFollow(t *testing.T) {
 	}
 	if left := h.sh("", "pdbedit", "-L"); strings.Count(left, "\n") != 1 || !strings.HasPrefix(left, user+":") {
 		t.Errorf("Samba's users: %s", left)
+	}
+}
+
+// A client that watches a folder learns of the changes of other people and protocols, and of no others.
+func TestChangeNotifications(t *testing.T) {
+	if !harness.OwnSamba(t) {
+		return
+	}
+	h := newHousehold(t)
+	h.server = harness.Serve(t, exec.Command(h.strake, "serve", "--data", h.data, "--listen", "off"))
+	follower := harness.Start(t, exec.Command(h.strake, "--data", h.data, "samba", "enable", "--foreground"))
+	harness.Until(t, "the share", func() bool { return strings.Contains(follower.Output(), "People open") })
+	h.run("user", "add", "anna", h.password("anna's secret"))
+	h.run("user", "add", "bob", h.password("bob's secret"))
+	h.run("folder", "share", "/family", "--everybody", "--write", "--create")
+	anna, bob := "anna%anna's secret", "bob%bob's secret"
+	h.await(anna, "strake", "ls", "family")
+	h.await(bob, "strake", "ls", "family")
+
+	watcher := harness.Start(t, exec.Command("stdbuf", "-oL", "smbclient", "//127.0.0.1/strake", "-U", bob, "-c", `notify \`))
+	probes := 0
+	harness.Until(t, "the watch begins", func() bool {
+		probes++
+		h.run("mkdir", fmt.Sprint("/family/probe", probes))
+		return strings.Contains(watcher.Output(), "probe")
+	})
+	h.await(anna, "strake", `mkdir home\anna\secret; rmdir home\anna\secret; mkdir family\trip; rename family\trip family\tour; ls family\*`, "tour")
+	h.run("rm", "-r", "/family/tour")
+	for _, want := range []string{`0001 family\trip`, `0005 family\tour`, `0002 family\tour`} {
+		harness.Eventually(t, want, func() error {
+			if out := watcher.Output(); !strings.Contains(out, want) {
+				return fmt.Errorf("bob has: %s", out)
+			}
+			return nil
+		})
+	}
+	if out := watcher.Output(); strings.Contains(out, "secret") {
+		t.Errorf("bob has: %s", out)
 	}
 }

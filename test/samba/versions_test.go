@@ -34,7 +34,7 @@ func (h *household) setting(section, name string) string {
 }
 
 func TestPreviousVersionsAndTimeMachine(t *testing.T) {
-	if !isolate(t) {
+	if !harness.OwnSamba(t) {
 		return
 	}
 	h := newHousehold(t)

@@ -20,7 +20,12 @@ func (v *View) FilterChange(ctx context.Context, c fsapi.Change) (fsapi.Change, 
 	if c.Kind != fsapi.ChangeRename {
 		return c, to
 	}
-	switch from := v.Sees(ctx, c.FromDir, c.From, c.Type); {
+	return VisibleRename(c, v.Sees(ctx, c.FromDir, c.From, c.Type), to)
+}
+
+// VisibleRename returns a rename as it appears to somebody who sees its source, its target, both or neither.
+func VisibleRename(c fsapi.Change, from, to bool) (fsapi.Change, bool) {
+	switch {
 	case from == to:
 		return c, to
 	case from:

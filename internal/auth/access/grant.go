@@ -83,8 +83,18 @@ type Principal struct {
 	Credential Credential
 	// Conditions holds the request's values for policy condition keys, as in iam.Request.Context.
 	Conditions map[string][]string
-	// PreviousVersions lets a user's mount for Samba reach the snapshots: see ShowSnapshots.
+	// PreviousVersions marks a user's mount for Samba. It reaches the snapshots (see ShowSnapshots), and sets no modes.
 	PreviousVersions bool
+}
+
+// SambaPrincipal returns the principal of a user's mount for Samba.
+func SambaPrincipal(users *iam.Table, user *iam.Identity) *Principal {
+	// The client's address is not known, and its connection may be unencrypted.
+	return &Principal{
+		Credential:       UserCredential(users, user),
+		Conditions:       map[string][]string{"aws:securetransport": {"false"}},
+		PreviousVersions: true,
+	}
 }
 
 // cred returns a copy of c with the ids of the grant's user, if it has one. The copy is unprivileged unless the

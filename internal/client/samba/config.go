@@ -37,6 +37,7 @@ const commonText = `	read only = no
 	wide links = no
 	# Strake's access policies decide, so Windows shows no permissions.
 	nt acl support = no
+	# For Time Machine only: in the file share, the server chooses modes as for other protocols.
 	create mask = 0644
 	directory mask = 0755
 	force create mode = 0

@@ -51,6 +51,8 @@ type Options struct {
 	Users func(context.Context) ([]api.SambaUser, error)
 	// Mount serves a mount until ctx ends, and returns when everything is saved.
 	Mount func(ctx context.Context, m Mount) error
+	// Events passes fn the changes that a user can see, with their paths, until ctx ends or it fails.
+	Events func(ctx context.Context, u api.SambaUser, fn func(*api.Event)) error
 	// Ready is called once, after the first attempt to reconcile the accounts.
 	Ready func()
 	// GiveUp receives a value when a stopping Follow should return without waiting for unsaved writes.
@@ -245,6 +247,12 @@ func (f *follower) mount(ctx context.Context, p mountPoint, u *api.SambaUser, id
 	m, ready := &activeMount{uid: id.uid, cancel: cancel, giveUp: make(chan struct{}, 1), done: make(chan struct{})}, make(chan struct{})
 	go func() {
 		defer close(m.done)
+		var announcing sync.WaitGroup
+		defer announcing.Wait()
+		defer cancel()
+		if user := *u; !p.backups {
+			announcing.Go(func() { f.announceChanges(mountCtx, user, p.dir()) })
+		}
 		m.err = f.o.Mount(mountCtx, Mount{
 			User: *u, Backups: p.backups, Dir: p.dir(), Uid: id.uid, Gid: id.gid,
 			Ready: func() { close(ready) }, Revoked: func() { m.revoked.Store(true) }, GiveUp: m.giveUp,

@@ -43,6 +43,8 @@ type (
 		Volume string `json:"volume" doc:"Leaves out the changes of others."`
 		From   string `json:"from" doc:"The id of an event: it and those after it. Last-Event-ID goes before."`
 		Paths  bool   `json:"paths" doc:"Adds path and from_path, as they are when the event is sent."`
+
+		SambaUser string `json:"samba_user" doc:"For strake samba: leaves out what the user with this id cannot see."`
 	}
 	ZipQuery struct {
 		Volume    string `json:"volume" doc:"The default one where none is given."`

@@ -61,6 +61,10 @@ func (d *Door) serveEvents(w http.ResponseWriter, r *http.Request, q apiv1.Event
 	defer following.Wait()
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
+	ctx, err := d.asSambaUser(ctx, q.SambaUser)
+	if err != nil {
+		return err
+	}
 	groups, changed, err := d.eventGroups(ctx, q.Volume)
 	if err != nil {
 		return err
@@ -127,6 +131,9 @@ func (d *Door) sendEvents(ctx context.Context, s *sseWriter, q *apiv1.EventsQuer
 	s.at.seq[it.group] = it.seq
 	for i := range it.changes {
 		c, ok := d.shownChange(ctx, q.Volume, it.changes[i])
+		if ok && q.SambaUser != "" {
+			c, ok = d.listableChange(ctx, c)
+		}
 		if !ok {
 			continue
 		}

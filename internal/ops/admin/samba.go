@@ -52,13 +52,7 @@ func (h sambaAdmin) asUser(r *http.Request) (context.Context, error) {
 		return nil, err
 	}
 	audit.Note(r.Context(), func(e *audit.Event) { e.Resource = id.Name })
-	// The client's address is not known, and its connection may be unencrypted.
-	who := &access.Principal{
-		Credential:       access.UserCredential(h.users, id),
-		Conditions:       map[string][]string{"aws:securetransport": {"false"}},
-		PreviousVersions: true,
-	}
-	return context.WithValue(r.Context(), sambaUserKey{}, who), nil
+	return context.WithValue(r.Context(), sambaUserKey{}, access.SambaPrincipal(h.users, id)), nil
 }
 
 // forTimeMachine confines a mount to the user's backup volume. The access lasts as long as the user may sign in.
