@@ -5,33 +5,29 @@ package main
 import (
 	"errors"
 	"fmt"
-	"log/slog"
 
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/store/datadir"
-	"github.com/strakefs/strake/internal/store/drives"
+	"github.com/strakefs/strake/internal/store/recovery"
 )
 
 // Opening a store in a bucket for writing fences the server that has it, which loses its unsynced writes.
 
 // confirmTakeover warns before a server takes a store from one that may still run, and asks on a terminal.
 func confirmTakeover(g *globals, cfg config.Config) error {
-	n := datadir.New(cfg, slog.New(slog.DiscardHandler))
-	return askTakeover(g, drives.FindRival(g.ctx, &n))
+	return askTakeover(g, recovery.FindRival(g.ctx, cfg, false))
 }
 
 // refuseTakeover is confirmTakeover for a tool, which is refused if that server is seen to run. advice says what to do then.
 func refuseTakeover(g *globals, cfg config.Config, advice string) error {
-	n := datadir.New(cfg, slog.New(slog.DiscardHandler))
-	rival := drives.FindRival(g.ctx, &n)
-	if rival != nil && (rival.Runs || n.WriterActive(g.ctx)) {
+	rival := recovery.FindRival(g.ctx, cfg, true)
+	if rival != nil && rival.Runs {
 		return fsapi.Errorf(fsapi.Busy, "the server on %s still runs, and would lose the store to this command: %s. Nothing was changed", rival.Host, advice)
 	}
 	return askTakeover(g, rival)
 }
 
-func askTakeover(g *globals, rival *drives.Rival) error {
+func askTakeover(g *globals, rival *recovery.Rival) error {
 	if rival == nil {
 		return nil
 	}

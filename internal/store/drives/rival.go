@@ -10,7 +10,7 @@ import (
 // Rival is a server that has opened a store in a bucket, and is not known to have stopped.
 type Rival struct {
 	Host string
-	Runs bool // for certain: it is a process on this machine
+	Runs bool // for certain
 }
 
 // rivalTimeout bounds FindRival, so that it adds little to the wait for an unreachable bucket.

@@ -2,10 +2,8 @@ package drives
 
 import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
-	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/store/billing"
 )
 
 // ScrubBudget returns what scheduled scrubs may download (D26). The default limits protect the bill, so they give way where
@@ -16,7 +14,7 @@ func ScrubBudget(t *Table) upkeep.ScrubBudget {
 	if c.OriginOf("scrub.sample") == config.FromDefault && c.OriginOf("scrub.download") == config.FromDefault {
 		b.Free = func(id fsapi.DriveID) bool {
 			rec, _ := t.Record(id)
-			return rec.Kind == KindBucket && billing.FreeDownloads(&api.BucketUse{Bucket: t.n.Meter.BucketOf(rec.Where), Drives: []string{rec.Name}}, c.Prices)
+			return rec.Kind == KindBucket && t.n.FreeDownloads(rec.Name, rec.Where)
 		}
 	}
 	return b
