@@ -13,7 +13,6 @@ import (
 	"github.com/strakefs/strake/internal/client/transfer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/core/osfs"
 )
 
 type getCmd struct {
@@ -85,7 +84,7 @@ func (w *get) sync(ctx context.Context, to string) error {
 	if w.many {
 		err = transfer.NewLocal(to).Sync(ctx)
 	} else {
-		err = osfs.OS{}.SyncDir(to)
+		err = transfer.NewLocal(to).SyncNames()
 	}
 	if errors.Is(err, os.ErrPermission) { // a drop folder can be written, but not opened
 		printWarning(fmt.Sprintf("a power cut may lose the new files: %v", err))

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/client/transfer"
-	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/core/textfile"
 )
 
@@ -106,7 +105,7 @@ func (s *copyState) save(o *transfer.Options) {
 		err = os.MkdirAll(filepath.Dir(s.file), 0o700)
 	}
 	if err == nil {
-		err = osfs.ReplaceFile(osfs.OS{}, s.file, text, 0o600)
+		err = transfer.NewLocal(filepath.Dir(s.file)).Replace(filepath.Base(s.file), text)
 	}
 	if err != nil && o.Delete && len(s.Mounts) > 0 {
 		printWarning(fmt.Sprintf("the next run will not notice if %s is no longer mounted: %v", printable(string(s.Mounts[0])), err))

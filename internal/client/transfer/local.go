@@ -8,11 +8,13 @@ import (
 	"iter"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/osfs"
 )
 
 // Local implements Tree for a directory on this machine.
@@ -251,6 +253,19 @@ func (l *Local) Write(ctx context.Context, p string, from Reader, tick func(int6
 		}
 		return f.Sync()
 	}), "write", p)
+}
+
+// SyncNames makes the names in the tree's root durable. Unlike Sync, it does not wait for the rest of the file system.
+func (l *Local) SyncNames() error {
+	if runtime.GOOS == "windows" { // it cannot sync a directory
+		return nil
+	}
+	return l.wrap(osfs.OS{}.SyncDir(l.root), "sync", "")
+}
+
+// Replace atomically creates or replaces a small private file.
+func (l *Local) Replace(p string, data []byte) error {
+	return l.wrap(osfs.ReplaceFile(osfs.OS{}, l.at(p), data, 0o600), "write", p)
 }
 
 // exactReader returns errShort if r ends before n bytes. Otherwise the rest of the copy would silently be zeros.
