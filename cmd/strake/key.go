@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 
 	"golang.org/x/term"
@@ -97,6 +98,7 @@ type keyUnlockCmd struct {
 func newPassword(file string) (string, error) {
 	fresh, err := readExactPassword(file, "New password: ", "--new-file")
 	if err != nil || file != "" {
+		warnOfInvisible(file, fresh)
 		return fresh, err
 	}
 	again, err := readPassword("", "New password again: ", "--new-file")
@@ -109,12 +111,23 @@ func newPassword(file string) (string, error) {
 // readPassword is readExactPassword without the blanks at the end of a file, which nobody sees there or would type.
 func readPassword(file, prompt, flag string) (string, error) {
 	exact, err := readExactPassword(file, prompt, flag)
+	warnOfInvisible(file, exact)
 	trimmed := string(textfile.TrimEnd([]byte(exact)))
 	if file == "" || trimmed == exact || trimmed == "" {
 		return exact, err
 	}
 	printWarning("the white space at the end of " + file + " is not taken as part of the secret")
 	return trimmed, nil
+}
+
+// warnOfInvisible warns if the secret in a file has a character inside it that a person would not see, and so not type.
+func warnOfInvisible(file, secret string) {
+	for _, r := range string(textfile.TrimEnd([]byte(secret))) {
+		if file != "" && !unicode.IsPrint(r) {
+			printWarning(fmt.Sprintf("%s has the invisible character %U, which counts as part of the secret", file, r))
+			return
+		}
+	}
 }
 
 // readExactPassword reads a password from file, or prompts for it if file is empty. Without a terminal it returns an
