@@ -405,7 +405,7 @@ type GC struct {
 type Scrub struct {
 	Shallow  time.Duration `toml:"shallow" doc:"Time between checks that all copies exist. 0: never."`
 	Deep     time.Duration `toml:"deep" doc:"Time between checks that read every byte on disks, and a sample of each bucket. 0: never."`
-	Sample   float64       `toml:"sample" doc:"Fraction of a bucket that a scheduled deep scrub downloads. Each scrub reads a different part. 1: all of it, within scrub.download."`
+	Sample   float64       `toml:"sample" doc:"Fraction of a bucket that a scheduled deep scrub downloads. Each scrub reads a different part. 1: all of it, within scrub.download. Unless you set one of the two, a bucket drive with free downloads is read once a year."`
 	Download Size          `toml:"download" doc:"The most that scheduled deep scrubs download from one bucket drive or backup place in four weeks. A warm tier that catches up may use a quarter of it. 0: nothing; otherwise at least twice segment.size. See docs/guides/buckets.md."`
 }
 

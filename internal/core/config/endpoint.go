@@ -27,20 +27,20 @@ func envEndpoint(getenv func(string) string) string {
 	if at == "" {
 		return ""
 	}
-	return cmp.Or(SDKEndpoint(getenv), at)
+	return cmp.Or(sdkEndpoint(getenv), at)
 }
 
-// SDKEndpoint returns the S3 endpoint that the AWS SDK takes from an environment, or "".
-func SDKEndpoint(getenv func(string) string) string {
+// sdkEndpoint returns the S3 endpoint that the AWS SDK takes from an environment, or "".
+func sdkEndpoint(getenv func(string) string) string {
 	if getenv("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS") == "true" {
 		return ""
 	}
 	return cmp.Or(getenv("AWS_ENDPOINT_URL_S3"), getenv("AWS_ENDPOINT_URL"))
 }
 
-// WithEndpoint returns the URL of an S3 bucket with an endpoint, and with the environment's region. It returns any
+// withEndpoint returns the URL of an S3 bucket with an endpoint, and with the environment's region. It returns any
 // other location unchanged, and also a URL that names an endpoint already.
-func WithEndpoint(getenv func(string) string, where, endpoint string) string {
+func withEndpoint(getenv func(string) string, where, endpoint string) string {
 	u, err := url.Parse(where)
 	if err != nil || u.Scheme != "s3" || endpoint == "" || u.Query().Has("endpoint") {
 		return where
@@ -54,9 +54,15 @@ func WithEndpoint(getenv func(string) string, where, endpoint string) string {
 	return u.String()
 }
 
+// WithSDKEndpoint returns the URL of a bucket with the endpoint and region that the AWS SDK takes from an environment. Without
+// them, a machine that has only the recovery kit would look for the bucket at Amazon.
+func WithSDKEndpoint(getenv func(string) string, where string) string {
+	return withEndpoint(getenv, where, sdkEndpoint(getenv))
+}
+
 // NewDriveAt returns the location to record for a new drive: where, with AWS_ENDPOINT if that applies to it.
 func NewDriveAt(getenv func(string) string, where string) string {
-	return WithEndpoint(getenv, where, envEndpoint(getenv))
+	return withEndpoint(getenv, where, envEndpoint(getenv))
 }
 
 // RecallEndpoint puts AWS_ENDPOINT into Engine.URL if the data directory is new. If the directory began with that
@@ -67,11 +73,11 @@ func (c *Config) RecallEndpoint(getenv func(string) string) (ignored bool) {
 	if _, err := os.Stat(filepath.Join(c.Data.Dir, "keyring")); !os.IsNotExist(err) {
 		kept, err := textfile.Read(filepath.Join(c.Data.Dir, EndpointFile))
 		if err != nil {
-			return SDKEndpoint(getenv) == "" && WithEndpoint(getenv, c.Engine.URL, at) != c.Engine.URL
+			return sdkEndpoint(getenv) == "" && withEndpoint(getenv, c.Engine.URL, at) != c.Engine.URL
 		}
-		at = cmp.Or(at, SDKEndpoint(getenv), strings.TrimSpace(string(kept)))
+		at = cmp.Or(at, sdkEndpoint(getenv), strings.TrimSpace(string(kept)))
 	}
-	if where := WithEndpoint(getenv, c.Engine.URL, at); where != c.Engine.URL {
+	if where := withEndpoint(getenv, c.Engine.URL, at); where != c.Engine.URL {
 		c.Engine.URL, c.Endpoint = where, at
 	}
 	return false

@@ -18,6 +18,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/apiv1"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
 	"github.com/strakefs/strake/internal/door/rest"
@@ -86,7 +87,7 @@ type kitPlace struct {
 // places returns the engine and the drives, with all keys that the server has for them.
 func (h *Kits) places() (list []kitPlace) {
 	if e := &h.node.Config.Engine; e.Shared() {
-		list = append(list, kitPlace{Place: kit.Place{Where: kit.WithEndpoint(os.Getenv, e.URL), Keys: kit.KeysIn(os.Getenv, e.URL)}, engine: true, remote: true})
+		list = append(list, kitPlace{Place: kit.Place{Where: config.WithSDKEndpoint(os.Getenv, e.URL), Keys: kit.KeysIn(os.Getenv, e.URL)}, engine: true, remote: true})
 	}
 	for _, d := range h.drives.List() {
 		p := kitPlace{Place: kit.Place{Name: d.Name, Where: d.Where}, remote: d.Kind == drives.KindBucket || d.Share != ""}
@@ -96,7 +97,7 @@ func (h *Kits) places() (list []kitPlace) {
 		case d.Kind == drives.KindNode:
 			_, p.Where, _ = drives.SplitNodePath(d.Where)
 		case d.Kind == drives.KindBucket:
-			p.Where, p.Keys = kit.WithEndpoint(os.Getenv, d.Where), kit.KeysIn(os.Getenv, d.Where)
+			p.Where, p.Keys = config.WithSDKEndpoint(os.Getenv, d.Where), kit.KeysIn(os.Getenv, d.Where)
 			if keys, _ := h.drives.StoredKeys(d.DriveRecord); keys != nil { // the drive's own status reports unreadable keys
 				p.Where, p.Keys, p.stored = d.Where, *keys, true
 			}

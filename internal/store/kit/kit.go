@@ -11,7 +11,6 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive/identity"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/core/api"
-	"github.com/strakefs/strake/internal/core/config"
 )
 
 // Kit is what the code of a recovery kit holds.
@@ -54,12 +53,6 @@ func KeysIn(getenv func(string) string, where string) api.BucketKeys {
 		return api.BucketKeys{AccessKey: u.Query().Get("account"), SecretKey: getenv(azureKeyEnv)}
 	}
 	return api.BucketKeys{}
-}
-
-// WithEndpoint returns the URL of a bucket with the endpoint and region that an environment gives it. Without
-// them, a machine that has only the kit would look for the bucket at Amazon.
-func WithEndpoint(getenv func(string) string, where string) string {
-	return config.WithEndpoint(getenv, where, config.SDKEndpoint(getenv))
 }
 
 // Env returns the environment in which KeysIn finds the keys of a place.

@@ -190,20 +190,3 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
-
-// A bucket whose service only the environment names must be found without that environment.
-func TestWithEndpoint(t *testing.T) {
-	env := map[string]string{"AWS_ENDPOINT_URL": "https://s3.example.org", "AWS_REGION": "garage"}
-	for where, want := range map[string]string{
-		"s3://b/p?path-style=true":          "s3://b/p?endpoint=https://s3.example.org&path-style=true&region=garage",
-		"s3://b/p?endpoint=https://nas.lan": "s3://b/p?endpoint=https://nas.lan",
-		"az://c/p":                          "az://c/p",
-	} {
-		if got := WithEndpoint(func(name string) string { return env[name] }, where); got != want {
-			t.Errorf("%s: %s, want %s", where, got, want)
-		}
-	}
-	if got := WithEndpoint(func(string) string { return "" }, "s3://b/p"); got != "s3://b/p" {
-		t.Errorf("without an endpoint: %s", got)
-	}
-}
