@@ -71,7 +71,7 @@ func TestUploadKeepsReplacedFile(t *testing.T) {
 		"move":           transfer("MOVE"),
 		"resumed": func(p, data string) {
 			if do("PUT", files+p, data[:len(data)/2]); data != "" {
-				do("PUT", files+p, data[len(data)/2:], fmt.Sprintf("Content-Range: bytes %d-%d/%d", len(data)/2, len(data)-1, len(data)), "If-Match: *")
+				do("PUT", files+p, data[len(data)/2:], fmt.Sprintf("Content-Range: bytes %d-%d/%d", len(data)/2, len(data)-1, len(data)))
 			}
 		},
 		"finder": func(p, data string) {

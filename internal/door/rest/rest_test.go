@@ -113,7 +113,13 @@ type rig struct {
 func newRig(t *testing.T) *rig {
 	t.Helper()
 	fs := model.New(model.Options{})
-	f := newFeed(fs)
+	return (&rig{t: t, fs: fs, feed: newFeed(fs)}).restart()
+}
+
+// restart returns a new door to the same volume, as after a restart or at another node.
+func (r *rig) restart() *rig {
+	t, fs, f := r.t, r.fs, r.feed
+	t.Helper()
 	d := New(Options{
 		Volumes: one{fs}, Tokens: tokens{"r": RoleRead, "w": RoleWrite, "a": RoleAdmin}, Feed: f,
 		Metrics: http.NotFoundHandler(), Ready: func() error { return nil }, Log: slog.New(slog.DiscardHandler), Version: "test",

@@ -33,7 +33,7 @@ func (d *Door) servePut(w http.ResponseWriter, r *http.Request, q apiv1.PutQuery
 		}
 		return err
 	}
-	a, err := p.store()
+	a, err := p.storeRecorded()
 	if err != nil {
 		return err
 	}
@@ -58,8 +58,7 @@ type upload struct {
 	mode      uint32 // of the new file
 	old       fsapi.Attr
 	replaces  bool
-	mtime     *time.Time   // nil: now
-	progress  *partsRecord // to store with the new file; nil unless this is a partial PUT
+	mtime     *time.Time // nil: now
 }
 
 // smallPutBytes is the size up to which a PUT is one transaction, in bytes.
@@ -101,10 +100,10 @@ func (u *upload) prepare() (err error) {
 	if u.part == nil {
 		return nil
 	}
-	if err := u.part.checkFileSize(u.path, u.old.Size); err != nil {
+	if err := u.refuseResume(); err != nil {
 		return err
 	}
-	return u.checkResume()
+	return u.part.checkFileSize(u.path, u.old.Size)
 }
 
 // checkExisting looks up the file to replace and checks the preconditions against it.
@@ -313,9 +312,6 @@ func (u *upload) writeAndRename(f vfs.File, tmpPath string) (a fsapi.Attr, err e
 		if err != nil {
 			return fsapi.Attr{}, err
 		}
-	}
-	if err := u.recordProgress(f); err != nil {
-		return fsapi.Attr{}, err
 	}
 	if u.isExclusiveCreate() {
 		if u.mtime != nil {

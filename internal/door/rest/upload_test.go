@@ -313,36 +313,32 @@ func TestConditionalPatchKeepsLinks(t *testing.T) {
 	}
 }
 
-// An interrupted PUT stores nothing, so its remainder must not be joined to the file that it was to replace. The server
-// has not seen that PUT here, as after a restart, at another node or behind a proxy.
+// An interrupted PUT stores nothing, so its remainder must not be joined to the file that it was to replace.
 func TestResumeOfInterruptedPut(t *testing.T) {
 	r := newRig(t)
-	for i, store := range []func(file string){
-		func(file string) { r.want(201, "PUT", file, "old") },
-		func(file string) { r.want(201, "PUT", file, "old", "Content-Range: bytes 0-2/7") }, // another upload
-		func(file string) { // this upload, and then another file
-			r.want(201, "PUT", file, "ABC", "Content-Range: bytes 0-2/6")
-			r.want(200, "PUT", file, "old")
-		},
-		func(file string) { // its first part covers less than the old content
-			r.want(201, "PUT", file, "xld")
-			r.want(200, "PUT", file, "o", "Content-Range: bytes 0-0/6")
-		},
-	} {
+	for i, framing := range []string{"Content-Length: 6", "Transfer-Encoding: chunked"} {
 		file := fmt.Sprint("/v1/files/f", i)
-		store(file)
-		for from, status := range map[int]int{2: 409, 3: 409, 4: 416} { // within the old content, at its end, and beyond it
-			r.want(status, "PUT", file, "ABCDEF"[from:], fmt.Sprintf("Content-Range: bytes %d-5/6", from))
+		r.want(201, "PUT", file, "old")
+		c, err := net.Dial("tcp", strings.TrimPrefix(r.base, "http://"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		fmt.Fprintf(c, "PUT %s HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer w\r\n%s\r\nExpect: 100-continue\r\n\r\n", file, framing)
+		const proceed = "HTTP/1.1 100"
+		got, err := io.ReadAll(io.LimitReader(c, int64(len(proceed))))
+		_ = c.Close()
+		if string(got) != proceed {
+			t.Fatalf("the server does not ask for the body: %q, %v", got, err)
+		}
+		r = r.restart()
+		for _, from := range []int{2, 3, 4} { // within the old content, at its end, and beyond it
+			r.want(409, "PUT", file, "ABCDEF"[from:], fmt.Sprintf("Content-Range: bytes %d-5/6", from))
 		}
 		if got := r.want(200, "GET", file, ""); got != "old" {
 			t.Errorf("after the refusals the file is %q", got)
 		}
-		r.want(200, "PUT", file, "DEF", "Content-Range: bytes 3-5/6", "If-Match: *")
-		r.want(200, "PUT", file, "ABCD", "Content-Range: bytes 0-3/"+[]string{"6", "*"}[i%2], "Strake-Mtime: 2020-01-02T03:04:05Z")
-		for range 2 { // the answer may have been lost
-			r.want(200, "PUT", file, "EF", "Content-Range: bytes 4-5/6")
-		}
-		r.want(409, "PUT", file, "def", "Content-Range: bytes 3-5/6")
+		r.want(200, "PUT", file, "ABCD", "Content-Range: bytes 0-3/6")
+		r.want(200, "PUT", file, "EF", "Content-Range: bytes 4-5/6")
 		if got := r.want(200, "GET", file, ""); got != "ABCDEF" {
 			t.Errorf("after an upload in parts the file is %q", got)
 		}
