@@ -77,8 +77,14 @@ func (r *rig) serve() {
 	for i := range 10 {
 		fmt.Fprintf(&config, "[[drive]]\nname = \"disk%d\"\npath = %q\nreserve = \"1MiB\"\n", i, r.drive(i))
 	}
+	r.serveWith(config.String())
+}
+
+// serveWith is serve with another configuration.
+func (r *rig) serveWith(config string) {
+	r.Helper()
 	file := filepath.Join(r.dir, "strake.toml")
-	if err := os.WriteFile(file, []byte(config.String()), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(config), 0o600); err != nil {
 		r.Fatal(err)
 	}
 	server := harness.ServeUntilEnd(r, exec.Command(r.strake, "serve", "--config", file))

@@ -102,6 +102,12 @@ func (r *rig) addAlerts() {
 	r.fill(map[string]string{"url": hook.URL + "/topic"})
 	r.press("Send a test message")
 	r.until(`document.querySelector('ul.plain')?.innerText.includes('127.0.0.1')`)
+	r.fill(map[string]string{"heartbeat": "hc-ping"})
+	r.press("Use this URL")
+	r.wrong("heartbeat", "https://")
+	r.fill(map[string]string{"heartbeat": hook.URL + "/topic"})
+	r.press("Use this URL")
+	r.see("The server requests its heartbeat URL")
 }
 
 // openNetwork does the step of the network, and returns the fingerprint that was announced for the certificate.
@@ -147,6 +153,10 @@ func (r *home) walkGuide(link string, disks []string, bucket map[string]string) 
 	r.step("copies")
 	r.until(`document.querySelector('.choices .warn') && ![...document.querySelectorAll('.choices .good')].some(e => e.textContent.includes('not survive'))`)
 	r.shot("copies")
+	const layouts = `[...document.querySelectorAll('.choices label')].filter(l => l.offsetParent).length`
+	r.until(layouts + " === 3")
+	r.until(`(b => (b?.click(), b))([...document.querySelectorAll('.choices > button')].find(b => b.offsetParent))`)
+	r.until(layouts + " > 3")
 	r.press("Keep my files this way")
 
 	r.checkOpen(r.openNetwork())

@@ -18,5 +18,7 @@ func TestSafetyBeginsAsStatusDoes(t *testing.T) {
 	if got := r.value(`document.querySelector('main h1').textContent`); got != "Something needs attention." {
 		t.Errorf("Safety begins with %q", got)
 	}
+	r.until(`document.querySelector('.needs').innerText.match(/disk3 is unreachable/g).length === 1`)
+	r.lacks("What one failure would lose", "copies=")
 	r.shot("safety-absent")
 }

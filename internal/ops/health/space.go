@@ -97,7 +97,7 @@ func FullVolumes(ctx context.Context, ds *drives.Table, table *volumes.Table, u 
 		}
 		left, why := units.FormatSize(r.free.AllCopies), strings.Join(causes, "")
 		out = append(out, problem.New("volume_full", problem.Critical, name,
-			"volume %s is nearly full: its drives have room for %s with copies=%s.%s %s", name, left, policy.Copies(r.copies), why, todo).
+			"volume %s is nearly full: its drives have room for %s with all its copies.%s %s", name, left, why, todo).
 			WithText("Volume %s is nearly full: there is room for only %s of new files.%s", name, left, why).WithAdvice("%s", todo))
 	}
 	return out

@@ -46,7 +46,7 @@ export function surplusCard(s) {
     s.surplus.map(x => [
       h(
         'p',
-        `The policy of ${x.path ? x.path + ' in ' : ''}volume ${x.volume} no longer asks for the copies ${x.copies} (on ${x.drives.join(', ')}). They stay until `,
+        `The policy of ${x.path ? x.path + ' in ' : ''}volume ${x.volume} no longer asks for the copies on ${x.drives.join(', ')}. They stay until `,
         time(x.until),
         ', unless space runs short.',
       ),

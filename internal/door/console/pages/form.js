@@ -21,6 +21,7 @@ export const chosen = (value = '') => value.split(', ').filter(Boolean)
 //   label, hint, placeholder and required may be functions of all values.
 //   choices are [value, text], and with the type radio [value, content, disabled]. With the type checks, any
 //   number of texts can be chosen, and the value has them with commas and spaces between: see chosen.
+//   fold is how many choices of the type radio are shown, beside the chosen one, until the person asks for more.
 //   go also gets a function that shows a note while it works. buttons come before the one that submits.
 //   id begins the ids of the fields, and must differ between the forms of one page.
 /**
@@ -179,16 +180,26 @@ function field(f, id) {
 function control(f, id) {
   const common = { id, name: f.name, autocomplete: f.autocomplete || 'off' }
   if (f.type === 'radio') {
+    const labels = /** @type {Exclude<Choice, string>[]} */ (f.choices).map(([value, content, disabled], i) =>
+      h(
+        'label',
+        { hidden: i >= (f.fold ?? Infinity) && value !== f.value },
+        h('input', { type: 'radio', name: f.name, value, disabled, checked: value === f.value }),
+        h('span', content),
+      ),
+    )
+    const folded = labels.filter(l => l.hidden)
+    const unfold = () => {
+      for (const l of folded) l.hidden = false
+      more.remove()
+      folded[0].querySelector('input')?.focus()
+    }
+    const more = h('button', { type: 'button', onclick: unfold }, `Show ${folded.length} more`)
     return h(
       'div.choices',
       { id, role: 'radiogroup', 'aria-labelledby': id + '-label' },
-      /** @type {Exclude<Choice, string>[]} */ (f.choices).map(([value, content, disabled]) =>
-        h(
-          'label',
-          h('input', { type: 'radio', name: f.name, value, disabled, checked: value === f.value }),
-          h('span', content),
-        ),
-      ),
+      labels,
+      folded.length > 0 && more,
     )
   }
   if (f.type === 'checks') {

@@ -172,6 +172,7 @@ export async function copiesForm(snapshots) {
     when,
     hint: note,
     choices: proposals.map(proposalChoice),
+    fold: 3,
     value: proposals.find(p => p.recommended)?.id,
   })
   /** @param {Values} v */

@@ -20,6 +20,24 @@ export const snapshotsForm = () => ({
   go: async () => said(await post('admin/setup/snapshots', {})),
 })
 
+/** @returns {Question<unknown>} */
+export const heartbeatForm = () => ({
+  title: 'Get an alarm if the server dies',
+  label: 'Use this URL',
+  text: 'A dead server sends no alert. Create a check at a service such as Healthchecks: Strake requests its URL every minute, and the service tells you when that stops.',
+  fields: [
+    {
+      name: 'heartbeat',
+      label: 'Heartbeat URL',
+      required: true,
+      rest: true,
+      placeholder: 'https://hc-ping.com/YOUR-CHECK',
+    },
+  ],
+  command: v => 'strake config set ' + sh('notify.heartbeat=' + (v.heartbeat || 'URL')),
+  go: v => post('admin/config', { set: { 'notify.heartbeat': v.heartbeat } }),
+})
+
 /** @returns {Question<Api.SetupDone>} */
 export function alertsForm() {
   const mail = (/** @type {Values} */ v) => v.by === 'email',

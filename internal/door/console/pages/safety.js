@@ -9,12 +9,13 @@ import { replaceable, replaceDrive } from './drives.js'
 import { lastDrill } from './drill.js'
 import { kitCard } from './kit.js'
 import { quarantineCard, surplusCard } from './copies.js'
-import { headline, verdictCards, reminders } from './verdicts.js'
+import { capitalized, headline, verdictCards, reminders } from './verdicts.js'
 import { remedy, withCommands } from './remedies.js'
 
 /** @param {HTMLElement} main @param {Place} _ @param {AbortSignal} signal */
 export default async function open(main, _, signal) {
   const head = h('div'),
+    urgent = h('div'),
     cards = h('div.cards'),
     needs = h('div'),
     gone = h('div'),
@@ -22,7 +23,7 @@ export default async function open(main, _, signal) {
     buckets = h('div'),
     drill = h('div'),
     events = h('div')
-  main.append(head, cards, needs, gone, lies, buckets, drill, events)
+  main.append(head, urgent, cards, needs, gone, lies, buckets, drill, events)
   let listed = 0
   const look = async () => {
     const none = { notices: [] }
@@ -36,7 +37,8 @@ export default async function open(main, _, signal) {
     const repair = jobs.jobs.find(j => j.state === 'running' && repairs.includes(j.kind))
     put(head, headline(s, open.notices, repair && progress(repair)))
     put(cards, verdictCards(s), chance && card('Chance of loss within a year', chance.odds, chance.why))
-    put(needs, problems(s), surplusCard(s), quarantineCard(s), reminders(s), kitCard(s))
+    put(urgent, problems(s))
+    put(needs, risks(s), surplusCard(s), quarantineCard(s), reminders(s), kitCard(s))
     put(
       lies,
       whereItLies(
@@ -101,28 +103,25 @@ function card(title, strong, small) {
 
 /** @param {Api.Status} s */
 function problems(s) {
-  const risks = (s.survival?.weaknesses ?? []).filter(
-    w => !s.problems.some(p => p.toLowerCase().includes(w.text.toLowerCase())),
+  /** @param {string} line */
+  function problem(line) {
+    const advice = s.advice?.[line],
+      text = advice && line.endsWith(advice) ? line.slice(0, -advice.length) : line
+    return h('li', h('span', withCommands(capitalized(text)), advice && h('p', withCommands(advice))))
+  }
+  return (
+    s.problems.length > 0 && h('section.needs', h('h2', 'Needs attention'), h('ul.events', s.problems.map(problem)))
   )
-  return [
-    s.problems.length > 0 &&
-      h(
-        'section.needs',
-        h('h2', 'Needs attention'),
-        h(
-          'ul.events',
-          s.problems.map(p => h('li', h('span', withCommands(p), s.advice?.[p] && h('p', withCommands(s.advice[p]))))),
-        ),
-      ),
-    risks.length > 0 &&
-      section(
-        'What one failure would lose',
-        h(
-          'ul.events',
-          risks.map(w => h('li', h('span', withCommands(w.text + '. ' + w.todo)))),
-        ),
-      ),
-  ]
+}
+
+// risks lists the weaknesses that nothing else on the page names. The cards say what depends on the bucket, and on the
+// drives that an outage has left.
+/** @param {Api.Status} s */
+function risks(s) {
+  const lines = (s.drives.some(away) ? [] : (s.survival?.weaknesses ?? []))
+    .filter(w => !w.bucket && !s.problems.some(p => p.toLowerCase().includes(w.text.toLowerCase())))
+    .map(w => h('li', h('span', withCommands(capitalized(w.text) + '. ' + w.todo))))
+  return lines.length > 0 && section('What one failure would lose', h('ul.events', lines))
 }
 
 /** @param {Api.Status} s @param {Record<string, string>} since */

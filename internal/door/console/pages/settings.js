@@ -31,7 +31,7 @@ const button = (text, about, fn) => h('button', { 'aria-label': `${text} ${about
 
 /** @type {Record<string, string>} */
 const titles = {
-  notify: 'Alerts by e-mail',
+  notify: 'Alerts by e-mail, and the heartbeat',
   discovery: 'Name in the network',
   console: 'Console',
   tls: 'HTTPS',

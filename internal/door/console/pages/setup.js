@@ -8,7 +8,7 @@ import { redraw } from './page.js'
 import { diskForm, nasForm, bucketForm, copiesForm } from './places.js'
 import { networkPanel, sentence } from './network.js'
 import { personForm } from './people.js'
-import { snapshotsForm, alertsForm } from './protect.js'
+import { snapshotsForm, alertsForm, heartbeatForm } from './protect.js'
 import { verdictCards, reminders } from './verdicts.js'
 
 // What a step shows, and whether something has been done there: else one goes on by Skip.
@@ -210,8 +210,18 @@ function people({ people: names = [] }) {
 }
 
 /** @param {Api.Setup} setup */
-function alerts({ alerts: names = [] }) {
-  return { content: [listed('Alerts go to', names), framed(alertsForm(), redraw)], done: names.length > 0 }
+async function alerts({ alerts: names = [] }) {
+  const beats = (await get('admin/config')).settings.some(s => s.key === 'notify.heartbeat' && s.value)
+  return {
+    content: [
+      listed('Alerts go to', names),
+      framed(alertsForm(), redraw),
+      beats
+        ? section('Heartbeat', h('p', 'The server requests its heartbeat URL while it works. Settings can change it.'))
+        : framed(heartbeatForm(), redraw),
+    ],
+    done: names.length > 0 || beats,
+  }
 }
 
 async function network() {

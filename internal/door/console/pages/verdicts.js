@@ -10,6 +10,9 @@ import { snapshotsForm, alertsForm } from './protect.js'
 /** @type {Record<string, string>} */
 const tone = { safe: '.good', pending: '' }
 
+/** @param {string} text */
+export const capitalized = text => text.replace(/^./, c => c.toUpperCase())
+
 // headline is the first line of 'strake status', or the notice that is most urgent, and the state of the copies.
 /** @param {Api.Status} s @param {Api.Notice[]} open @param {string} [repair] the progress of a rebuild */
 export function headline(s, open, repair) {
@@ -32,7 +35,7 @@ export function headline(s, open, repair) {
     r.pending_paths && 'Some files are still getting the copies of their policy.',
   ]
   return [
-    h('h1', h('span' + colour, urgent ? urgent.text : summary.replace(/^./, c => c.toUpperCase()) + '.')),
+    h('h1', h('span' + colour, urgent ? urgent.text : capitalized(summary) + '.')),
     h('p', facts.filter(Boolean).join(' ')),
   ]
 }
