@@ -185,7 +185,7 @@ func newFilesPage(t *testing.T) filesPage {
 	r.do(chromedp.EmulateViewport(1280, 860), chromedp.Navigate(r.url+"/#files"), chromedp.WaitVisible("#token"), chromedp.SendKeys("#token", r.token+"\n"))
 	r.see("Upload files")
 	// Toasts vanish, so they are recorded.
-	r.value(`window.said = [], new MutationObserver(l => said.push(...l.flatMap(m => [...m.addedNodes]).filter(n => n.matches?.('.toast')).map(n => n.textContent))).observe(document.body, {childList: true, subtree: true}), ''`)
+	r.value(`window.said = [], new MutationObserver(l => said.push(...l.flatMap(m => [...m.addedNodes]).filter(n => n.matches?.('.toast')).map(n => n.firstChild.textContent))).observe(document.body, {childList: true, subtree: true}), ''`)
 	return r
 }
 
@@ -314,7 +314,8 @@ func (r filesPage) conflicts() {
 	r.outcome("4 items moved, 1 skipped.")
 	r.holds("from", "a.txt")
 	r.holds("to/sub", "new", "old")
-	r.open("#files/main/to?trash", "/to/c.txt")
+	r.open("#files/main/to?trash", "1 entry")
+	r.click("c.txt", "input", 0)
 	r.press("Restore")
 	r.outcome("/to/c (restored).txt is back.")
 	for name, origin := range map[string]string{"a": "to/a", "b": "to/b", "b (2)": "from/b", "c": "from/c", "c (restored)": "to/c"} {

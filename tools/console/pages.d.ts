@@ -51,6 +51,7 @@ interface Field {
   choices?: Choice[]
   autocomplete?: string
   rows?: number
+  fold?: number
   rest?: boolean
   check?(value: string): string | false
   browse?(current: string): Promise<string | undefined>
@@ -85,11 +86,25 @@ type InVolume = { volume: string; main: boolean }
 type Here = InVolume & { names: string[] }
 
 /** An entry of a feed: see feed.js. */
-type Item = { entry: Api.Meta; names: string[]; folder: Here; found?: boolean }
+type Item = {
+  entry: Api.Meta
+  names: string[]
+  folder: Here
+  /** The list has items of several folders. */
+  found?: boolean
+  trashed?: Api.TrashEntry
+  /** The page that shows what is in an entry of the trash. */
+  href?: string
+}
 
 interface Feed {
   items: Item[]
   done: boolean
+  /** Set for the entries of the trash, and for what is in one of them. */
+  trash?: 'deletions' | 'content'
+  /** Whether it is done, and extend would load more. */
+  extensible(): boolean
+  extend(): void
   sort(column: string, descending: boolean): void
   status(): string
   more(): Promise<void>
@@ -97,3 +112,8 @@ interface Feed {
 
 type Upload = { file: File; path: string[] }
 type Uploads = { files: Upload[]; folders: string[][] }
+
+/** A position in the window. */
+type Point = { x: number; y: number }
+/** An action on the selection; name is also that of its icon. */
+type Command = { name: string; text: string; run: Action }

@@ -1,14 +1,17 @@
 // Download, copy, move, rename and delete items of one volume. A true result says that something may have changed.
 import { h, bar, bytes, count, put, sh, when } from './dom.js'
 import { post, request } from './api.js'
-import { ask, toast } from './ask.js'
+import { ask, toast, undoButton } from './ask.js'
 import { isFolder, metaOf } from './feed.js'
 import { Wrong } from './form.js'
+import { filesChanged } from './page.js'
 import { asText, flag, pathKey, shown, url } from './paths.js'
 import { checkName, nameTaken, pickFolder } from './picker.js'
+import { restore } from './restore.js'
 import { rights } from './rights.js'
 
 /** @typedef {{ item: Item, kind?: string, message: string }} Failure */
+/** @typedef {{ succeeded: Item[], failures: Failure[], deletion?: string, undo?: Action }} Result of a job, so far */
 
 const filesPerRequest = 200
 const maxOperands = 5 // that a form and its command name
@@ -34,6 +37,12 @@ const operands = items =>
 function within(items) {
   const folders = new Set(items.filter(isFolder).map(i => pathKey(i.names)))
   return names => names.some((_, n) => folders.has(pathKey(names.slice(0, n + 1))))
+}
+
+/** @param {string[]} names @returns {(item: Item) => boolean} */
+function isIn(names) {
+  const key = pathKey(names)
+  return i => pathKey(i.folder.names) === key
 }
 
 // outermost leaves out the results of a search that are in a folder among them.
@@ -81,11 +90,10 @@ export function askName(item) {
   })
 }
 
-// fate says what becomes of the files that are deleted or replaced in a folder. With nested, files in other folders are
-// affected too, whose policies may differ.
-/** @param {string} volume @param {string[]} names @param {boolean} nested */
-async function fate(volume, names, nested) {
-  const { keeps } = await rights(volume, names)
+// fate says what becomes of the files that are deleted or replaced in a folder with some rights. With nested, files in
+// other folders are affected too, whose policies may differ.
+/** @param {Api.Rights} rights @param {boolean} nested */
+function fate({ keeps }, nested) {
   if (keeps === 'nothing') return 'are gone for good, because this folder keeps no trash.'
   if (keeps === 'versions') return 'are kept as earlier versions.'
   return keeps && !nested ? 'go to the trash.' : 'go to the trash, if their folder keeps one.'
@@ -96,7 +104,7 @@ export async function remove(items) {
   const [{ folder, names, entry }] = items,
     single = items.length === 1,
     nested = items.some(i => i.found || isFolder(i))
-  const outcome = await fate(folder.volume, single && entry.type !== 'symlink' ? names : folder.names, nested)
+  const may = await rights(folder.volume, single && entry.type !== 'symlink' ? names : folder.names)
   const sure = ask({
     title: 'Delete ' + subject(items),
     label: 'Delete',
@@ -107,7 +115,7 @@ export async function remove(items) {
         items.slice(0, maxOperands).map(i => h('li', readable(i.names))),
         items.length > maxOperands && h('li', `and ${count(items.length - maxOperands, 'other')}`),
       ),
-      'Deleted files ' + outcome,
+      'Deleted files ' + fate(may, nested),
     ],
     command: () => `strake rm -r ${operands(items)}${flag(folder)}`,
     go: () => {},
@@ -115,18 +123,19 @@ export async function remove(items) {
   /** @type {HTMLElement | null} */
   const confirm = document.querySelector('dialog:last-of-type .danger')
   confirm?.focus() // for Delete, then Enter
-  return (await sure) && job('delete', outermost(items), (send, all) => send(all))
+  if (!(await sure)) return false
+  return job('delete', outermost(items), (send, all, outcome) => {
+    if (may.keeps === 'trash')
+      outcome.undo = () =>
+        restore(folder.volume, [outcome.deletion ?? ''], outcome.succeeded.length === 1).then(filesChanged)
+    return send(all)
+  })
 }
 
 // transfer asks for a folder, and copies or moves the items there.
 /** @param {'copy' | 'move'} route @param {Here} here @param {Item[]} items */
 export async function transfer(route, here, items) {
   const { verb } = words[route]
-  /** @param {string[]} names @returns {(item: Item) => boolean} */
-  const isIn = names => {
-    const key = pathKey(names)
-    return i => pathKey(i.folder.names) === key
-  }
   const start = here.names[0] === '.strake' ? here.names.slice(3) : here.names // a snapshot's folder as it is today
   const names = await pickFolder(
     { ...here, names: start },
@@ -141,20 +150,58 @@ export async function transfer(route, here, items) {
       command: names => `strake ${route === 'copy' ? 'cp' : 'mv'} ${operands(items)} ${quoted(names)}${flag(here)}`,
     },
   )
-  if (!names) return false
+  return !!names && sendTo(route, items, names)
+}
+
+// movesTo reports whether a move to a folder would change anything, and is possible.
+/** @param {Item[]} items @param {string[]} names */
+export const movesTo = (items, names) => !within(items)(names) && !items.every(isIn(names))
+
+// drop moves items to the folder that they were dragged onto.
+/** @param {Item[]} items @param {string[]} names */
+export async function drop(items, names) {
+  const { volume } = items[0].folder
+  if (!(await rights(volume, names)).write)
+    throw new Error(`You cannot add files to ${names.length ? readable(names) : volume}.`)
+  return sendTo('move', items, names)
+}
+
+// sendTo copies or moves items to a folder, and asks about names that are taken there.
+/** @param {'copy' | 'move'} route @param {Item[]} items @param {string[]} names */
+function sendTo(route, items, names) {
   const to = '/' + names.join('/'),
     isThere = isIn(names)
-  return job(route, outermost(items), async (send, all) => {
+  return job(route, outermost(items), async (send, all, outcome) => {
     if (route === 'copy') await send(all.filter(isThere), { to, conflict: 'keep_both' })
     const others = all.filter(i => !isThere(i))
     const taken = await send(others, { to, conflict: 'fail' })
+    if (route === 'move') outcome.undo = () => moveBack(outcome.succeeded, names)
     while (taken.length) {
       const choice = await askConflict(taken, names)
       if (!choice) return
       const some = taken.splice(0, choice.all ? taken.length : 1)
-      if (choice.conflict !== 'skip') await send(some, { to, conflict: choice.conflict })
+      if (choice.conflict === 'skip') continue
+      outcome.undo = undefined // moving back would not undo a replacement or a new name
+      await send(some, { to, conflict: choice.conflict })
     }
   })
+}
+
+// moveBack returns items from the folder that they were moved to. It replaces nothing.
+/** @param {Item[]} items @param {string[]} names */
+async function moveBack(items, names) {
+  /** @type {Map<string, Item[]>} */
+  const byOrigin = new Map()
+  for (const { entry, folder, names: was } of items) {
+    const origin = '/' + folder.names.join('/')
+    if (!byOrigin.has(origin)) byOrigin.set(origin, [])
+    byOrigin.get(origin)?.push({ entry, folder: { ...folder, names }, names: [...names, ...was.slice(-1)] })
+  }
+  await job('move', items, async (send, _, outcome) => {
+    for (const [to, some] of byOrigin)
+      for (const item of await send(some, { to, conflict: 'fail' })) outcome.failures.push({ item, message: nameTaken })
+  })
+  filesChanged()
 }
 
 // askConflict asks about the first of the items whose names are taken in a folder.
@@ -169,7 +216,7 @@ async function askConflict(taken, names) {
   /** @type {Choice[]} */
   const choices = [
     ['keep_both', ['Keep both', h('small', 'The incoming one gets a number in its name.')]],
-    ['replace', ['Replace', h('small', `${merging}Replaced files ${await fate(volume, names, !!merging)}`)]],
+    ['replace', ['Replace', h('small', `${merging}Replaced files ${fate(await rights(volume, names), !!merging)}`)]],
     ['skip', ['Skip', h('small', 'Both stay where they are.')]],
   ]
   const all = `Do the same for ${count(taken.length - 1, 'other conflict')}`
@@ -187,11 +234,11 @@ async function askConflict(taken, names) {
 }
 
 // job shows the progress of work, and then its outcome. work gets a function that sends items to a route; with the
-// conflict 'fail', that returns those whose names are taken.
+// conflict 'fail', that returns those whose names are taken. If work sets undo in the outcome, that is offered.
 /**
  * @param {keyof typeof words} route
  * @param {Item[]} items
- * @param {(send: (some: Item[], target?: { to: string, conflict: string }) => Promise<Item[]>, all: Item[]) => Promise<unknown>} work
+ * @param {(send: (some: Item[], target?: { to: string, conflict: string }) => Promise<Item[]>, all: Item[], outcome: Result) => Promise<unknown>} work
  */
 async function job(route, items, work) {
   const { doing, done } = words[route],
@@ -205,26 +252,30 @@ async function job(route, items, work) {
     dialog.remove()
   }
   const dialog = h('dialog.job', { 'aria-label': title, onclose }, heading, progress, h('div.row.end', button))
-  /** @type {Failure[]} */
-  const failures = []
-  let succeeded = 0,
-    interruption = ''
+  /** @type {Result} */
+  const outcome = { succeeded: [], failures: [] },
+    { failures } = outcome
+  let interruption = ''
 
   /** @type {Parameters<typeof work>[0]} */
   async function send(some, target) {
     const taken = []
     for (let at = 0; at < some.length; ) {
       const part = some.slice(at, at + filesPerRequest),
-        finished = succeeded + failures.length
+        finished = outcome.succeeded.length + failures.length
       if (part.some(isFolder)) part.length = part.findIndex(isFolder) || 1 // a folder can take long
       at += part.length
       const text = `${finished.toLocaleString('en')} of ${count(items.length, 'item')} · ${part[0].entry.name}`
       put(progress, bar(finished / items.length), h('p', text))
-      const body = JSON.stringify({ volume: part[0].folder.volume, paths: part.map(i => i.names.join('/')), ...target })
+      const paths = part.map(i => i.names.join('/')),
+        { deletion } = outcome, // with it, all requests make one entry in the trash
+        body = JSON.stringify({ volume: part[0].folder.volume, paths, deletion, ...target })
       const headers = { 'Content-Type': 'application/json' }
-      /** @type {Api.SelectionResult} */
-      const { failed } = await (await request('POST', '/v1/' + route, { body, headers, signal: stop.signal })).json()
-      succeeded += part.length - failed.length
+      /** @type {Api.SelectionResult & Partial<Api.Deleted>} */
+      const result = await (await request('POST', '/v1/' + route, { body, headers, signal: stop.signal })).json(),
+        { failed } = result
+      outcome.deletion ||= result.deletion
+      outcome.succeeded.push(...part.filter((_, n) => !failed.some(f => f.index === n)))
       for (const f of failed) {
         if (f.kind === 'file exists' && target?.conflict === 'fail') taken.push(part[f.index])
         else failures.push({ ...f, item: part[f.index] })
@@ -236,18 +287,20 @@ async function job(route, items, work) {
   document.body.append(dialog)
   dialog.showModal()
   addEventListener('beforeunload', e => dialog.isConnected && e.preventDefault(), { signal: stop.signal })
-  await work(send, items).catch(e => {
+  await work(send, items, outcome).catch(e => {
     interruption = stop.signal.aborted ? 'You stopped it.' : e.message
   })
   stop.abort()
-  const skipped = items.length - succeeded - failures.length
+  const succeeded = outcome.succeeded.length,
+    skipped = items.length - succeeded - failures.length,
+    undo = succeeded ? outcome.undo : undefined
   const summary = interruption
     ? `${succeeded.toLocaleString('en')} or more of ${count(items.length, 'item')} were ${done}.`
     : `${count(succeeded, 'item')} ${done}${skipped ? `, ${skipped.toLocaleString('en')} skipped` : ''}.`
   if (!failures.length && !interruption) {
     dialog.close()
     dialog.remove()
-    toast(summary)
+    toast(summary, false, undo)
     return true
   }
   put(heading, interruption ? `${doing} was interrupted` : `${count(failures.length, 'item')} could not be ${done}`)
@@ -255,6 +308,7 @@ async function job(route, items, work) {
   const more = failures.length > maxFailures && h('li', `and ${count(failures.length - maxFailures, 'other')}`)
   put(progress, h('p.error', interruption), h('p', summary), h('ul.plain', lines, more))
   put(button, 'Close')
+  if (undo) button.before(undoButton(undo, () => dialog.close()))
   if (!dialog.isConnected) {
     dialog.open = false // Stop or another page has removed it
     document.body.appendChild(dialog).showModal()

@@ -78,15 +78,32 @@ export function tell(title, text, secrets) {
   dialog.showModal()
 }
 
+const undoFor = 20_000 // milliseconds
+
 let toasts
-// toast says for a moment how something went.
-/** @param {string} text @param {boolean} [bad] */
-export function toast(text, bad) {
+// toast says for a moment how something went. With undo, it offers to take that back.
+/** @param {string} text @param {boolean} [bad] @param {Action} [undo] */
+export function toast(text, bad, undo) {
   toasts ||= document.body.appendChild(h('div.toasts', { 'aria-live': 'polite' }))
-  const one = h('div.toast' + (bad ? '.bad' : ''), text)
+  const one = h('div.toast' + (bad ? '.bad' : ''), h('span', text))
+  if (undo) one.append(undoButton(undo, () => one.remove()))
   toasts.append(one)
-  setTimeout(() => one.remove(), Math.max(bad ? 12000 : 4000, 80 * text.length))
+  const expire = () => (one.matches(':has(.undo:is(:hover, :focus))') ? setTimeout(expire, 1000) : one.remove())
+  setTimeout(expire, Math.max(undo ? undoFor : bad ? 12000 : 4000, 80 * text.length))
 }
+
+// undoButton calls close, and then undo.
+/** @param {Action} undo @param {Action} close */
+export function undoButton(undo, close) {
+  const onclick = () => {
+    close()
+    attempt(undo)
+  }
+  return h('button.undo', { onclick }, 'Undo')
+}
+
+// undoLast presses the newest Undo that is still offered.
+export const undoLast = () => [...document.querySelectorAll('.toast .undo')].at(-1)?.dispatchEvent(new Event('click'))
 
 // attempt runs what a button does, and tells its error.
 /** @param {Action} fn */

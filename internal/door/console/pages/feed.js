@@ -1,11 +1,13 @@
-// The entries of a folder, or those that a search finds. All are loaded, so that sorting and selecting cover them all.
+// The entries of a folder or of its trash, or those that a search finds. All are loaded, up to a limit, so that sorting
+// and selecting cover them all.
 import { count } from './dom.js'
 import { request } from './api.js'
 import { typeOf } from './icons.js'
-import { encoded, encodedPath, url } from './paths.js'
+import { asText, encoded, encodedPath, fromText, hash, url } from './paths.js'
 
 const maxNames = 250_000 // with more rows, a page is taller than browsers allow
 const maxMatches = 10_000
+const trashPage = 1000
 const longToken = 2000 // from here it goes in the body: proxies limit URLs
 const { compare } = new Intl.Collator(undefined, { numeric: true })
 
@@ -43,9 +45,11 @@ export const columns = {
  * @param {number} limit
  * @param {(after: string) => Promise<{ next?: string, items: Item[] }>} fetchPage
  * @param {(n: number, done: boolean) => string} describe
+ * @param {Feed['trash']} [trash] folders do not come first, and the person can ask for as many entries again
  */
-function feed(limit, fetchPage, describe) {
-  let next = ''
+function feed(limit, fetchPage, describe, trash) {
+  let next = '',
+    wanted = limit
   /** @type {Promise<void> | null} */
   let loading = null
   /** @type {{ item: Item, stem: string }[]} */
@@ -54,15 +58,23 @@ function feed(limit, fetchPage, describe) {
   const f = {
     items: [],
     done: false,
+    trash,
+    extensible: () => !!trash && f.done && !!next,
+    extend() {
+      wanted += limit
+      f.done = false
+    },
     status: () =>
       describe(loaded.length, !next) +
-      (f.done ? next && '. There are more, which are not shown: search to narrow the list.' : ' so far …'),
+      (f.done
+        ? next && '. There are more, which are not shown' + (trash ? '.' : ': search to narrow the list.')
+        : ' so far …'),
     more: () =>
       (loading ??= (async () => {
         const page = await fetchPage(next)
         for (const item of page.items) loaded.push({ item, stem: stem(item) })
         next = page.next ?? ''
-        f.done = !next || loaded.length >= limit
+        f.done = !next || loaded.length >= wanted
       })().finally(() => {
         loading = null
       })),
@@ -71,7 +83,11 @@ function feed(limit, fetchPage, describe) {
         loaded.sort((a, b) => compare(a.stem, b.stem) || compare(a.item.entry.name, b.item.entry.name))
       const sign = descending ? -1 : 1
       f.items = loaded
-        .map(({ item }, rank) => ({ item, group: isFolder(item) ? 0 : 1, key: columns[column](item.entry, rank) }))
+        .map(({ item }, rank) => ({
+          item,
+          group: isFolder(item) && !trash ? 0 : 1,
+          key: columns[column](item.entry, rank),
+        }))
         .sort((a, b) => a.group - b.group || (a.key < b.key ? -sign : a.key > b.key ? sign : 0))
         .map(keyed => keyed.item)
     },
@@ -119,4 +135,42 @@ export function searchFeed(here, name, signal) {
     },
     (n, done) => `${n || !done ? count(n, 'match', 'matches') : 'Nothing found'} among ${count(searched, 'name')}`,
   )
+}
+
+// trashFeed has the deletions in and below a folder, the newest first, or with id what is in that entry.
+/** @param {Here} here @param {string | undefined} id @param {AbortSignal} signal */
+export function trashFeed(here, id, signal) {
+  /** @type {Record<string, string>} */
+  const what = id ? { id } : here.names.length ? { path: asText(here.names) ?? '' } : {}
+  return feed(
+    trashPage,
+    async after => {
+      const q = new URLSearchParams({ volume: here.volume, deletions: 'true', limit: `${trashPage}`, after, ...what })
+      /** @type {Api.Trash} */
+      const page = await (await request('GET', '/v1/admin/trash?' + q, { signal })).json()
+      return { next: page.next, items: page.entries.map(e => trashedItem(here, e)) }
+    },
+    n => (n ? count(n, 'entry', 'entries') : 'Nothing is in the trash here.'),
+    id ? 'content' : 'deletions',
+  )
+}
+
+/** @param {Here} here @param {Api.TrashEntry} e @returns {Item} */
+function trashedItem(here, e) {
+  const names = fromText(e.path),
+    several = e.type === 'selection',
+    name = several
+      ? `${count(e.items ?? 0, 'item')}: ${e.names?.sort(compare).join(', ')}${e.items === e.names?.length ? '' : ', …'}`
+      : e.path.split('/').at(-1)
+  const entry = /** @type {Api.Meta} */ ({ name, type: e.type, size: e.bytes ?? e.size, mtime: e.deleted })
+  if (e.type === 'directory') folderSizes.set(entry, e.bytes ?? 0)
+  const opens = several || (e.type === 'directory' && !!e.entries)
+  return {
+    entry,
+    names,
+    folder: { ...here, names: several ? names : names.slice(0, -1) },
+    found: true,
+    trashed: e,
+    href: opens ? hash(here) + '?trash&' + new URLSearchParams({ id: e.id ?? '', name: entry.name }) : undefined,
+  }
 }

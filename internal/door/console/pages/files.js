@@ -1,16 +1,17 @@
 // Files: look, bring in, take out, move, get back.
-import { h, put, bytes, sh, command } from './dom.js'
+import { h, put, sh, command } from './dom.js'
 import { mayWrite } from './api.js'
 import { attempt } from './ask.js'
 import * as actions from './actions.js'
+import { commandBar } from './commands.js'
+import { acceptFiles, acceptItems } from './drag.js'
 import { folderFeed, searchFeed, isFolder, metaOf } from './feed.js'
-import { icon } from './icons.js'
 import { listenToKeys, showKeys } from './keyboard.js'
-import { button, redraw } from './page.js'
+import { button, onFilesChanged, redraw } from './page.js'
 import { shown, asText, flag, hash, pathKey, url } from './paths.js'
 import { makeFolder } from './picker.js'
 import { trash } from './trash.js'
-import { upload, uploads, fromDrop, fromInput } from './upload.js'
+import { upload, uploads, fromInput } from './upload.js'
 import { details } from './file.js'
 import { listing, preference } from './listing.js'
 import { viewable } from './preview.js'
@@ -51,7 +52,7 @@ export default async function open(main, at, signal) {
     ),
   )
   main.append(places(i))
-  if (at.query.has('trash')) return trash(main, here, i.home)
+  if (at.query.has('trash')) return trash(main, here, at.query, i.home, signal)
   await browse(main, here, at.query, signal)
 }
 
@@ -149,7 +150,7 @@ async function browse(main, here, query, signal) {
     if (document.querySelector('dialog, .files .rename')) setTimeout(refresh, 300)
     else attempt(() => show({ select: selectedPaths }))
   }
-  uploads.addEventListener('uploaded', refresh, { signal })
+  onFilesChanged(refresh, signal)
   let queried = String(query) !== '' // not by location, which may already be that of the next page
   signal.addEventListener('abort', () => {
     showing.abort()
@@ -214,56 +215,46 @@ async function browse(main, here, query, signal) {
       if (isFolder(item)) return location.assign(hash({ ...here, names: item.names }))
       return viewable(item.entry) ? view(feed, item, about, ends) : about(item)
     }
-    const rows = listing(list, feed, { open, details: about, selected }, ends),
-      { selection } = rows
-    let busy = false // a second click must not open a second dialog
-    /** @param {boolean} allowed @param {(items: Item[]) => unknown} fn */
-    const onSelection = (allowed, fn) => async () => {
-      if (busy || !allowed || !selection.items.size || selection.pending) return
-      busy = true
-      if (await attempt(() => fn(selection.list()))) await show({ cursor: selection.survivor()?.names })
-      busy = false
+    const on = {
+      open,
+      details: about,
+      selected: () => bar.update(),
+      commands: () => bar.commands(),
+      movable: may.delete,
     }
-    const readable = may.read || found,
-      renamable = may.delete && may.write
-    const remove = onSelection(may.delete, actions.remove)
-    const rename = onSelection(renamable, ([item, other]) => {
-      if (other) return
+    const rows = listing(list, feed, on, ends),
+      { selection } = rows
+    /** @param {Item[]} items */
+    const rename = ([item]) =>
       rows.edit(item, async name => {
         const renamed = await actions.rename(item, name)
         /** @param {Item} i */
         const path = i => (i === item ? renamed : i.names) // a click on another row may have ended the edit
         await show({ cursor: path(selection.cursor ?? item), select: () => selection.list().map(path) })
       })
-    })
-    /** @param {string} name @param {string} text @param {Action} onclick */
-    const tool = (name, text, onclick) => h('button', { name, onclick }, icon(name), text)
-    /** @param {'copy' | 'move'} route */
-    const transfer = route => onSelection(true, items => actions.transfer(route, here, items))
+    const readable = may.read || found,
+      ofOne = { single: true, inMenuOnly: true }
+    /** @type {(import('./commands.js').Tool | false)[]} */
     const tools = [
+      { name: 'open', text: 'Open', run: ([item]) => void attempt(() => open(item)), ...ofOne },
+      readable && { name: 'download', text: 'Download', run: items => actions.download(here, items) },
       readable &&
-        tool(
-          'download',
-          'Download',
-          onSelection(true, items => actions.download(here, items)),
-        ),
-      readable && (member() || mayWrite()) && tool('copy', 'Copy', transfer('copy')),
-      may.delete && tool('move', 'Move', transfer('move')),
-      renamable && tool('rename', 'Rename', rename),
-      may.delete && tool('remove', 'Delete', remove),
-    ].filter(Boolean)
-    const summary = h('span', { role: 'status' })
-    const clear = h('button', { 'aria-label': 'Select nothing', onclick: () => selection.setAll(false) }, icon('close'))
-    bulk.replaceChildren(h('div.summary', clear, summary), ...tools)
-    function selected() {
-      const items = [...selection.items],
-        size = items.some(isFolder) ? '' : ' · ' + bytes(items.reduce((sum, i) => sum + i.entry.size, 0))
-      bulk.hidden = !items.length || ends.aborted
-      put(summary, selection.pending ? 'Selecting all …' : `${items.length.toLocaleString('en')} selected${size}`)
-      for (const b of tools) b.disabled = selection.pending || (b.name === 'rename' && items.length > 1)
+        (member() || mayWrite()) && { name: 'copy', text: 'Copy', run: items => actions.transfer('copy', here, items) },
+      may.delete && { name: 'move', text: 'Move', run: items => actions.transfer('move', here, items) },
+      may.delete && may.write && { name: 'rename', text: 'Rename', run: rename, single: true },
+      { name: 'details', text: 'Details', run: ([item]) => about(item), ...ofOne },
+      may.delete && { name: 'remove', text: 'Delete', run: actions.remove },
+    ]
+    const changed = () => show({ cursor: selection.survivor()?.names })
+    const bar = commandBar(bulk, selection, tools.filter(Boolean), changed, ends)
+    const keys = {
+      up: () => here.names.length && location.assign(hash({ ...here, names: here.names.slice(0, -1) })),
+      rename: () => bar.run('rename'),
+      remove: () => bar.run('remove'),
+      search: () => search.focus(),
     }
-    const up = () => here.names.length && location.assign(hash({ ...here, names: here.names.slice(0, -1) }))
-    listenToKeys(rows, { open, details: about, up, rename, remove, search: () => search.focus() }, ends)
+    listenToKeys(rows, { ...on, ...keys }, ends)
+    acceptItems(main, actions.movesTo, (items, names) => actions.drop(items, names).then(changed), ends)
     return rows
   }
 
@@ -282,23 +273,5 @@ async function browse(main, here, query, signal) {
   previous = here.names
   await show(cursor.length === here.names.length + 1 ? { cursor } : undefined)
 
-  if (!may.write) return
-  main.addEventListener(
-    'dragover',
-    e => {
-      e.preventDefault()
-      list.classList.add('over')
-    },
-    { signal },
-  )
-  main.addEventListener('dragleave', () => list.classList.remove('over'), { signal })
-  main.addEventListener(
-    'drop',
-    e => {
-      e.preventDefault()
-      list.classList.remove('over')
-      attempt(async () => e.dataTransfer && bring(await fromDrop(e.dataTransfer)))
-    },
-    { signal },
-  )
+  if (may.write) acceptFiles(main, list, bring, signal)
 }

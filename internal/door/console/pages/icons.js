@@ -9,6 +9,7 @@ const folder = 'M2.5 6.5a2 2 0 0 1 2-2H9L11.5 7h8a2 2 0 0 1 2 2v8.5a2 2 0 0 1-2 
 /** @type {Record<string, [shape: string, lines: string]>} */
 const drawings = {
   Folder: [folder, ''],
+  Selection: ['M10 3h6l4 4v9a2 2 0 0 1-2 2h-8a2 2 0 0 1-2-2V5a2 2 0 0 1 2-2z', 'M4.5 7v11.5a3 3 0 0 0 3 3H16'],
   File: [sheet, 'M14 3v5h5'],
   Symlink: [sheet, 'M9 17v-2a3 3 0 0 1 3-3h3m-2-2 2 2-2 2'],
   Picture: [frame, 'm3 17 5-6 5 6 3-3 5 4M16 8a1 1 0 1 0 .01 0'],
@@ -21,6 +22,9 @@ const drawings = {
   Slides: ['M3 4h18v12H3z', 'm8 21 4-5 4 5M8 12v-1m4 1V8m4 4v-2'],
   Archive: [sheet, 'M10 6h2m-2 3h2m-2 4h2v4h-2z'],
   Code: [frame, 'm10 9-3 3 3 3m4-6 3 3-3 3'],
+  open: ['', 'M14 4h6v6m0-6-9 9M18 14v6H4V6h6'],
+  details: ['', 'M12 3a9 9 0 1 0 .01 0M12 11v6m0-10v.5'],
+  restore: ['', 'M9 5 4 10l5 5M4 10h11a5 5 0 0 1 0 10h-3'],
   download: ['', 'M12 4v11m-4-4 4 4 4-4M5 20h14'],
   copy: ['', 'M9 9h11v11H9zM5 15H4V4h11v1'],
   move: ['', folder + 'M8 13h8m-3-3 3 3-3 3'],
@@ -49,6 +53,7 @@ const byExtension = new Map(
 /** @param {Api.Meta} entry */
 export function typeOf({ type, name }) {
   if (type === 'directory') return 'Folder'
+  if (type === 'selection') return 'Selection' // of the trash: several things that were deleted together
   if (type === 'symlink') return 'Symlink'
   const dot = name.lastIndexOf('.')
   return (dot > 0 && byExtension.get(name.slice(dot + 1).toLowerCase())) || 'File'

@@ -1,6 +1,6 @@
 // The keys of the file browser.
 import { h } from './dom.js'
-import { attempt } from './ask.js'
+import { attempt, undoLast } from './ask.js'
 
 const ctrl = /Mac|iP/.test(navigator.platform) ? '⌘' : 'Ctrl'
 const typingPause = 1000 // milliseconds after which a letter starts another name
@@ -17,6 +17,8 @@ const help = [
   ['Backspace', 'Go to the parent folder'],
   ['F2', 'Rename'],
   [ctrl === '⌘' ? '⌘+Backspace' : 'Delete', 'Delete'],
+  [ctrl + '+Z', 'Undo the last deletion or move'],
+  ['Shift+F10', 'Show the menu of actions'],
   ['a–z', 'Jump to a name'],
   ['/', 'Search'],
   ['?', 'Show this list'],
@@ -36,10 +38,10 @@ export function showKeys() {
 // listenToKeys handles the keys of a list anywhere on the page, unless a dialog or a control needs them.
 /**
  * @param {ReturnType<typeof import('./listing.js').listing>} list
- * @param {Record<'open' | 'details', (item: Item) => unknown> & Record<'up' | 'search' | 'rename' | 'remove', Action>} on
+ * @param {Record<'open' | 'details', (item: Item) => unknown> & Partial<Record<'up' | 'search' | 'rename' | 'remove', Action>>} on
  * @param {AbortSignal} signal
  */
-export function listenToKeys({ selection, focus, geometry }, on, signal) {
+export function listenToKeys({ selection, focus, geometry, menuAtCursor }, on, signal) {
   let typed = '',
     typedAt = 0
 
@@ -56,6 +58,7 @@ export function listenToKeys({ selection, focus, geometry }, on, signal) {
     if (e.timeStamp - typedAt > typingPause || (e.key.length > 1 && e.key !== 'Shift')) typed = ''
     if (e.key === 'Enter') return cursor && (() => (e.altKey ? on.details : on.open)(cursor))
     if (e.altKey) return
+    if (e.key === 'ContextMenu' || (e.key === 'F10' && e.shiftKey)) return menuAtCursor
 
     const { across, height } = geometry(),
       page = across * Math.max(1, Math.floor(innerHeight / height) - 3),
@@ -70,7 +73,7 @@ export function listenToKeys({ selection, focus, geometry }, on, signal) {
     if (e.key === ' ' && !typed) return () => focus(cursor ?? items[0], 'toggle')
     if (e.key === 'Backspace') return e.metaKey ? on.remove : on.up
     const letter = /^[a-z]$/i.test(e.key) ? 'Key' + e.key.toUpperCase() : e.code // other scripts go by position
-    if (control) return letter === 'KeyA' && !e.shiftKey && (() => selection.setAll(true))
+    if (control) return !e.shiftKey && !e.repeat && { KeyA: () => selection.setAll(true), KeyZ: undoLast }[letter]
     const named = {
       Escape: () => selection.setAll(false),
       F2: on.rename,

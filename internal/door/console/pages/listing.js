@@ -1,8 +1,10 @@
 // A feed as a list or a grid, which can be sorted, selected with mouse and touch, and renamed in place.
-import { h, bytes, put, time } from './dom.js'
+import { h, bytes, put, time, when } from './dom.js'
 import { attempt, toast } from './ask.js'
+import { startDrag } from './drag.js'
 import { columns, folderSizes, isFolder, stem } from './feed.js'
 import { icon, typeOf } from './icons.js'
+import { onMenuRequest, showMenu } from './menu.js'
 import { asText, hash, shown, url } from './paths.js'
 import { Selection } from './selection.js'
 import { isPicture, isVideo, thumbnails } from './thumbnails.js'
@@ -32,18 +34,20 @@ const isUncounted = item => isFolder(item) && !folderSizes.has(item.entry) && as
 /**
  * @param {HTMLElement} box
  * @param {Feed} feed
- * @param {Record<'open' | 'details', (item: Item) => unknown> & { selected: Action }} on
+ * @param {Record<'open' | 'details', (item: Item) => unknown> & { selected: Action, commands(): Command[], movable?: boolean }} on
  * @param {AbortSignal} signal
  */
 export function listing(box, feed, on, signal) {
-  const grid = preference('view') === 'Grid',
+  const grid = !feed.trash && preference('view') === 'Grid',
     picture = thumbnails(signal),
     sizes = h('button.quiet', { onclick: () => countFolders(), hidden: true }, 'Show all folder sizes'),
+    more = h('button.more', { onclick: extend, hidden: true }, 'Show more'),
     state = h('p', { role: 'status' }),
     body = h(grid ? 'tbody.tiles' : 'tbody.lines', { role: 'rowgroup' })
   let column = preference('column') in columns ? preference('column') : 'Name',
     descending = preference('direction') === 'descending',
     touch = false
+  if (feed.trash) [column, descending] = feed.trash === 'deletions' ? ['Changed', true] : ['Name', false]
   const selection = new Selection(feed, () => {
     paint()
     on.selected()
@@ -54,7 +58,11 @@ export function listing(box, feed, on, signal) {
     onchange: () => selection.setAll(all.checked),
   })
   const headers = Object.keys(columns).map(name =>
-    h('th.' + name.toLowerCase(), { role: 'columnheader' }, h('button', { onclick: () => sortBy(name) }, name)),
+    h(
+      'th.' + name.toLowerCase(),
+      { role: 'columnheader' },
+      h('button', { onclick: () => sortBy(name) }, feed.trash && name === 'Changed' ? 'Deleted' : name),
+    ),
   )
   // The roles are explicit, because a table loses its own where CSS lays it out as a grid.
   const table = h(
@@ -70,27 +78,43 @@ export function listing(box, feed, on, signal) {
 
   /** @param {Item} item */
   function row(item) {
-    const { entry, folder, names } = item,
+    const { entry, folder, names, trashed } = item,
       dir = isFolder(item),
       byKeys = { tabindex: '-1' } // the whole list is one stop of the Tab key
     /** @param {string} kind @param {...Part} content */
     const cell = (kind, ...content) => h('td.' + kind, { role: 'gridcell' }, content)
     const face = h(isVideo(entry) ? 'span.face.video' : 'span.face', icon(typeOf(entry)))
     if (grid && !dir && (isPicture(entry) || isVideo(entry))) picture(face, url('thumbnail', folder.volume, names))
-    const href = dir ? hash({ ...folder, names }) : url('files', folder.volume, names)
+    const href = trashed ? item.href : dir ? hash({ ...folder, names }) : url('files', folder.volume, names)
+    const place = '/' + folder.names.map(shown).join('/')
     const label = h(
       'span.label',
       h('bdi', { dir: 'ltr' }, entry.name),
       entry.target && h('small', ' → ' + entry.target),
     )
-    return h(
+    const el = h(
       'tr',
-      { role: 'row', class: item.found && 'found', onclick: e => clicked(e, item) },
+      {
+        role: 'row',
+        class: item.found && 'found',
+        onclick: e => clicked(e, item),
+        // A finger on a draggable row could not open the menu, nor a mouse select text in the field of a new name.
+        onpointerdown: e => {
+          el.draggable = !!on.movable && e.pointerType === 'mouse' && !el.querySelector('.rename')
+        },
+        ondragstart: e => el.draggable && (include(item) ? startDrag(e, selection.list()) : e.preventDefault()),
+      },
       cell('check', h('input', byKeys, { type: 'checkbox', 'aria-label': 'Select ' + entry.name })),
       cell(
         'name',
         h(dir ? 'a.open.dir' : 'a.open', byKeys, { href, title: label.textContent, draggable: 'false' }, face, label),
-        item.found && h('small.where', 'in ', h('a', { href: hash(folder) }, '/' + folder.names.map(shown).join('/'))),
+        item.found &&
+          h(
+            'small.where',
+            trashed
+              ? `${trashed.replaced ? 'replaced in' : 'from'} ${place} · kept until ${when(trashed.expires)}`
+              : ['in ', h('a', { href: hash(folder) }, place)],
+          ),
       ),
       !grid && [
         cell('type', typeOf(entry)),
@@ -102,6 +126,27 @@ export function listing(box, feed, on, signal) {
         h('button.quiet.details', byKeys, { 'aria-label': 'Details of ' + entry.name, title: 'Details' }, '⋯'),
       ),
     )
+    onMenuRequest(el, at => menu(item, at))
+    return el
+  }
+  // include makes sure that a gesture on an item acts on it: with the selection if it is part of that, else alone. It
+  // returns false while it is too early to act.
+  /** @param {Item} item */
+  function include(item) {
+    table.focus({ preventScroll: true })
+    selection.pick(item, selection.items.has(item) ? 'cursor' : 'only')
+    return !selection.pending
+  }
+  /** @param {Item} item @param {Point} at */
+  function menu(item, at) {
+    if (include(item)) showMenu(at, on.commands())
+  }
+  function menuAtCursor() {
+    const [first] = selection.list(),
+      { cursor } = selection,
+      item = cursor && (!first || selection.items.has(cursor)) ? cursor : first,
+      box = item && rows.reveal(item)?.querySelector('.label')?.getBoundingClientRect()
+    if (box) menu(item, { x: box.left, y: box.bottom })
   }
   /** @param {HTMLElement} el @param {Item} item @param {number} index */
   function update(el, item, index) {
@@ -141,8 +186,11 @@ export function listing(box, feed, on, signal) {
   /** @param {string} name */
   function sortBy(name) {
     descending = name === column ? !descending : name === 'Size' || name === 'Changed' // the largest or newest first
-    column = preference('column', name)
-    preference('direction', descending ? 'descending' : 'ascending')
+    column = name
+    if (!feed.trash) {
+      preference('column', name)
+      preference('direction', descending ? 'descending' : 'ascending')
+    }
     selection.anchor = selection.cursor // a range has no meaning in another order
     sort()
     if (table.getBoundingClientRect().top < 0) scrollTo(0, 0)
@@ -150,11 +198,20 @@ export function listing(box, feed, on, signal) {
   function sort() {
     feed.sort(column, descending)
     for (const th of headers)
-      th.setAttribute('aria-sort', th.textContent !== column ? 'none' : descending ? 'descending' : 'ascending')
+      th.setAttribute(
+        'aria-sort',
+        th.className !== column.toLowerCase() ? 'none' : descending ? 'descending' : 'ascending',
+      )
     table.hidden = !feed.items.length
     table.setAttribute('aria-rowcount', String(feed.items.length + 1))
     if (selection.everything) selection.setAll(true)
     else paint()
+  }
+  function extend() {
+    more.hidden = true
+    selection.set([...selection.items]) // "all" meant those that were shown
+    feed.extend()
+    load()
   }
   async function load() {
     try {
@@ -163,6 +220,7 @@ export function listing(box, feed, on, signal) {
         if (signal.aborted) return
         if (feed.done || feed.items.length < 1000) sort() // a long list would keep jumping
       }
+      more.hidden = !feed.extensible()
       if (!grid) await countFolders(feed.items[0]?.found ? { ...unasked, folders: 0 } : unasked)
     } catch (e) {
       put(state, h('span.error', e.message), ' ', h('button', { onclick: load }, 'Try again'))
@@ -241,10 +299,10 @@ export function listing(box, feed, on, signal) {
   }
 
   const position = scrollY
-  box.replaceChildren(h('div.state', state, sizes), table)
+  box.replaceChildren(h('div.state', state, sizes), table, more)
   sort()
   scrollTo(0, position) // the page was short for a moment
   rows.paint()
   load()
-  return { selection, focus, edit, geometry: rows.geometry }
+  return { selection, focus, edit, menuAtCursor, geometry: rows.geometry }
 }

@@ -7,6 +7,11 @@ export function redraw() {
   window.dispatchEvent(new HashChangeEvent('hashchange'))
 }
 
+// filesChanged tells the list that is shown about a change that ended in the background, or began on another page.
+export const filesChanged = () => dispatchEvent(new Event('fileschanged'))
+/** @param {Action} fn @param {AbortSignal} signal */
+export const onFilesChanged = (fn, signal) => addEventListener('fileschanged', fn, { signal })
+
 // act makes the handler of a button. It shows the error of fn, and calls again if fn has changed something.
 // A double click runs fn once.
 /** @param {Action} fn @param {Action} [again] */

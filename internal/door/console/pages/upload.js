@@ -2,14 +2,19 @@
 import { h, bytes, count } from './dom.js'
 import { me, post, reason, Refused } from './api.js'
 import { ask, attempt, toast } from './ask.js'
+import { filesChanged } from './page.js'
 import { field, shown, url } from './paths.js'
 import { rights } from './rights.js'
 
 const atATime = 3
+const maxListed = 100 // failures
 
-// uploads shows those that are running. They go on while the person looks at other folders and pages.
-export const uploads = h('div')
-addEventListener('beforeunload', e => uploads.firstChild && e.preventDefault())
+/** @typedef {{ path: string[], file?: File, message: string }} Failure an empty folder has no file */
+
+// uploads shows those that are running, and what has failed. They stay while the person looks at other folders and pages.
+export const uploads = h('div.uploads')
+addEventListener('beforeunload', e => uploads.querySelector('.bar') && e.preventDefault())
+addEventListener('signedout', () => uploads.replaceChildren())
 
 // fromInput are the files of an input element, with their paths below what was chosen.
 /** @param {HTMLInputElement} input */
@@ -51,7 +56,7 @@ export async function fromDrop(transfer) {
   return out
 }
 
-// upload sends files to a directory. It asks before it replaces, and ends with the event 'uploaded' on uploads.
+// upload sends files to a directory. It asks before it replaces.
 /**
  * @param {string} volume
  * @param {string[]} dir
@@ -63,7 +68,7 @@ export async function upload(volume, dir, { files, folders }) {
   const sent = new Map()
   /** @type {Upload[]} */
   const there = []
-  /** @type {[Upload, Error][]} */
+  /** @type {Failure[]} */
   const failed = []
   const text = h('span'),
     bar = h('i'),
@@ -97,7 +102,7 @@ export async function upload(volume, dir, { files, folders }) {
             done++
           } catch (e) {
             if (e.status === 412 && !replace) there.push(f)
-            else if (!stop.signal.aborted) failed.push([f, e])
+            else if (!stop.signal.aborted) failed.push({ ...f, message: e.message })
           }
           show()
         }
@@ -128,17 +133,54 @@ export async function upload(volume, dir, { files, folders }) {
     parents: true,
     ...field('path', [...dir, ...f.map(encodeURIComponent)]),
   }))
-  if (ops.length && !stop.signal.aborted) await attempt(() => post('batch', { volume, ops }))
-  panel.remove()
-  if (failed.length)
-    toast(
-      `${count(failed.length, 'file')} could not be uploaded. ${failed[0][0].path.join('/')}: ${failed[0][1].message}`,
-      true,
-    )
-  else if (!stop.signal.aborted)
-    toast(`${count(done, 'file')} uploaded${done < files.length ? `, ${files.length - done} skipped` : ''}.`)
+  if (ops.length && !stop.signal.aborted)
+    await post('batch', { volume, ops }).catch(e => {
+      for (const path of folders) failed.push({ path, message: e.message })
+    })
+  if (failed.length) {
+    const outcome = 'could not be uploaded to ' + where,
+      elsewhere = panel.parentNode && !panel.isConnected // another page is shown, to the same person
+    if (elsewhere) toast(`${count(failed.length, 'item')} ${outcome}. Open Files to retry.`, true)
+    listFailures(panel, outcome, failed, what => upload(volume, dir, what))
+  } else {
+    panel.remove()
+    if (!stop.signal.aborted)
+      toast(`${count(done, 'file')} uploaded${done < files.length ? `, ${files.length - done} skipped` : ''}.`)
+  }
   stop.abort() // removes the listener, which holds the files
-  uploads.dispatchEvent(new Event('uploaded'))
+  filesChanged()
+}
+
+// listFailures shows in panel what was not uploaded, and why, until each is tried again or the list is dismissed.
+/** @param {HTMLElement} panel @param {string} title @param {Failure[]} failed @param {(what: Uploads) => unknown} again */
+function listFailures(panel, title, failed, again) {
+  /** @param {Failure[]} some */
+  function retry(some) {
+    const taken = new Set(some),
+      rest = failed.filter(f => !taken.has(f))
+    if (rest.length) listFailures(panel, title, rest, again)
+    else panel.remove()
+    const files = some.flatMap(({ file, path }) => (file ? { file, path } : []))
+    attempt(() => again({ files, folders: some.filter(f => !f.file).map(f => f.path) }))
+  }
+  const lines = failed.slice(0, maxListed).map(f => {
+    const name = f.path.join('/')
+    return h(
+      'li',
+      h('div', h('b', name), h('p.error', f.message)),
+      failed.length > 1 && h('button', { 'aria-label': 'Retry ' + name, onclick: () => retry([f]) }, 'Retry'),
+    )
+  })
+  panel.className = 'needs'
+  panel.replaceChildren(
+    h(
+      'div.row.head',
+      h('h2', { role: 'alert' }, `${count(failed.length, 'item')} ${title}`),
+      h('button.primary', { onclick: () => retry(failed) }, failed.length > 1 ? 'Retry all' : 'Retry'),
+      h('button', { onclick: () => panel.remove() }, 'Dismiss'),
+    ),
+    h('ul.topics', lines, failed.length > maxListed && h('li', `and ${count(failed.length - maxListed, 'other')}`)),
+  )
 }
 
 // fateOf says what becomes of the files that an upload replaces. Each may have a policy of its own, so it promises
@@ -182,7 +224,7 @@ function send(volume, names, file, replace, signal, progress) {
       }
       no(new Refused(x.status, reason(x.responseText)))
     }
-    x.onerror = () => no(new Refused(0, { message: 'the connection broke' }))
+    x.onerror = () => no(new Refused(0, { message: 'The connection broke.' }))
     x.onabort = () => no(new Refused(0, { message: 'stopped' }))
     signal.addEventListener('abort', () => x.abort())
     x.send(file)
