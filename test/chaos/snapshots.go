@@ -114,7 +114,9 @@ func (s *sim) revertToSnapshot() error {
 			return err
 		}
 		// The client goes on from the half-restored state, which must be durable for that.
-		return inOrder(s.clearAllFaults, s.syncfs, reattach)
+		// The faults may have kept the restore from deleting its record.
+		forget := func() error { return local.ForgetRestore(s.ctx, s.store.Meta, s.store.Volume) }
+		return inOrder(s.clearAllFaults, forget, s.syncfs, reattach)
 	}
 	if err := volume.DeleteSnapshot(s.ctx, fsapi.Root, result.SafetySnapshot); err != nil {
 		return err

@@ -76,8 +76,8 @@ func Serve(l net.Listener, o Options) *Server {
 }
 
 func serveOne(l net.Listener, network *Network, o Options) *Server {
-	ctx, cancel := context.WithCancel(context.Background())
-	s := &Server{protocol: o.Protocol, cancel: cancel, done: make(chan error, 1), http: &http.Server{
+	ctx, cancel := context.WithCancelCause(context.Background())
+	s := &Server{protocol: o.Protocol, cancel: func() { cancel(vfs.ErrStopping) }, done: make(chan error, 1), http: &http.Server{
 		Handler:                      lingerOnRefusal(network.handler(o.Door, o.Handler)),
 		TLSConfig:                    o.TLS,
 		ErrorLog:                     o.Log,

@@ -24,6 +24,7 @@ import (
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/door/nbd"
 	"github.com/strakefs/strake/internal/door/session"
 	"github.com/strakefs/strake/internal/store/backup"
 	"github.com/strakefs/strake/internal/store/datadir"
@@ -445,9 +446,22 @@ func (vs *Table) CloseMoved(ctx context.Context, v *Volume) error {
 // reclaimInterval is how often RunReclaim looks for deleted volumes.
 const reclaimInterval = 10 * time.Second
 
-// RunReclaim removes the records of deleted volumes in small batches, until ctx ends.
+// finishRestore completes the restore of a snapshot that the last stop has interrupted.
+func (vs *Table) finishRestore(ctx context.Context, v *Volume) {
+	found, err := local.FinishRestore(ctx, v.Local, Admin, func(path string) (func(), error) { return nbd.LockForRestore(ctx, v.Local, path) })
+	if found {
+		v.Served.Publish(ctx, Admin.Door.Name)
+	}
+	if err != nil && ctx.Err() == nil {
+		vs.o.Log.Error("cannot finish an interrupted restore", "volume", v.Name(), "err", err)
+	}
+}
+
+// RunReclaim cleans up after interrupted restores and clones. Then it removes the records of deleted volumes in small batches,
+// until ctx ends.
 func (vs *Table) RunReclaim(ctx context.Context) error {
 	for _, v := range vs.All() {
+		vs.finishRestore(ctx, v)
 		if err := v.Local.DeleteCloneSnapshots(ctx); err != nil && ctx.Err() == nil {
 			vs.o.Log.Warn("cannot delete the temporary snapshot of a clone", "volume", v.Name(), "err", err)
 		}
@@ -491,7 +505,7 @@ func (vs *Table) reclaimOne(ctx context.Context, id fsapi.VolumeID) error {
 	}
 	own := map[string][]byte{scheduleSetting(id): nil, fenceOf(id): nil}
 	holders := local.DeleteNFSClients(ctx, vs.o.Meta, func(of fsapi.VolumeID) bool { return of == id })
-	if err := errors.Join(holders, vs.noteDeleted(ctx, id), vs.o.Meta.ChangeSettings(ctx, own), vs.o.OnReclaim(ctx, id)); err != nil {
+	if err := errors.Join(holders, local.ForgetRestore(ctx, vs.o.Meta, id), vs.noteDeleted(ctx, id), vs.o.Meta.ChangeSettings(ctx, own), vs.o.OnReclaim(ctx, id)); err != nil {
 		return err
 	}
 	for ctx.Err() == nil {

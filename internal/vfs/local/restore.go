@@ -34,23 +34,13 @@ type RestoreResult struct {
 
 // RestoreSnapshot reverts the volume or a subtree to a snapshot, after taking a safety snapshot, or copies it to r.To.
 // Data is shared, not copied. The restore is not atomic and does not block other clients; repeating an interrupted one
-// resumes it. progress, which may be nil, is called periodically.
+// resumes it, as FinishRestore does. progress, which may be nil, is called periodically.
 func (fs *FS) RestoreSnapshot(ctx context.Context, c *fsapi.Cred, r RestoreRequest, progress func(CopyProgress)) (done RestoreResult, err error) {
 	if c.Uid != 0 {
 		return done, fsapi.Errorf(fsapi.NotPermitted, "only the superuser restores snapshots")
 	}
-	s, err := fs.Snapshot(ctx, r.Snapshot)
+	id, src, err := fs.findRestoreSource(ctx, &r)
 	if err != nil {
-		return done, err
-	}
-	if r.RemoveMissing && r.To != "" {
-		return done, fsapi.Errorf(fsapi.Invalid, "a restore as a copy removes nothing: leave out --to or --remove-missing")
-	}
-	if r.RemoveMissing && slices.Contains(splitPath(r.Path), "..") { // the snapshot may lack only a name on the way
-		return done, fsapi.Errorf(fsapi.Invalid, "%q has .. in it: give --remove-missing the plain path", r.Path)
-	}
-	src, err := fs.resolveInSnapshot(ctx, s.ID, r.Path)
-	if err != nil && (!r.RemoveMissing || fsapi.KindOf(err) != fsapi.NotExist) {
 		return done, err
 	}
 	resume, err := fs.leases.suspend(ctx)
@@ -61,9 +51,37 @@ func (fs *FS) RestoreSnapshot(ctx context.Context, c *fsapi.Cred, r RestoreReque
 	fs.copyMu.Lock()
 	defer fs.copyMu.Unlock()
 	if r.To != "" {
-		done.CopyProgress, err = fs.copyTo(ctx, c, s.ID, src, r.To, progress)
+		done.CopyProgress, err = fs.copyTo(ctx, c, id, src, r.To, progress)
 		return done, err
 	}
+	rec := &restoreRecord{Snapshot: id, Name: r.Snapshot, Path: []byte(r.Path), RemoveMissing: r.RemoveMissing, Began: fs.now()}
+	if done, err = fs.runRestore(ctx, c, rec, src, progress); rec.Runs == 0 {
+		return done, err
+	}
+	return done, fs.endRestore(ctx, err)
+}
+
+// findRestoreSource checks a request, and returns its snapshot and the inode there. That is 0 if the path is to be removed.
+func (fs *FS) findRestoreSource(ctx context.Context, r *RestoreRequest) (fsapi.SnapshotID, fsapi.Ino, error) {
+	s, err := fs.Snapshot(ctx, r.Snapshot)
+	if err != nil {
+		return 0, 0, err
+	}
+	if r.RemoveMissing && r.To != "" {
+		return 0, 0, fsapi.Errorf(fsapi.Invalid, "a restore as a copy removes nothing: leave out --to or --remove-missing")
+	}
+	if r.RemoveMissing && slices.Contains(splitPath(r.Path), "..") { // the snapshot may lack only a name on the way
+		return 0, 0, fsapi.Errorf(fsapi.Invalid, "%q has .. in it: give --remove-missing the plain path", r.Path)
+	}
+	src, err := fs.resolveInSnapshot(ctx, s.ID, r.Path)
+	if r.RemoveMissing && fsapi.KindOf(err) == fsapi.NotExist {
+		err = nil
+	}
+	return s.ID, src, err
+}
+
+// runRestore takes a safety snapshot, stores rec with one more run, and restores src in place. REQUIRES copyMu.
+func (fs *FS) runRestore(ctx context.Context, c *fsapi.Cred, rec *restoreRecord, src fsapi.Ino, progress func(CopyProgress)) (done RestoreResult, err error) {
 	if done.SafetySnapshot, err = fs.createAutoSnapshot(ctx, c, "before-restore", fsapi.RootIno); err != nil {
 		return done, err
 	}
@@ -71,11 +89,16 @@ func (fs *FS) RestoreSnapshot(ctx context.Context, c *fsapi.Cred, r RestoreReque
 	if err != nil {
 		return done, err
 	}
-	_, err = fs.resolveInSnapshot(ctx, before.ID, r.Path)
+	rec.Before, rec.Runs = cmp.Or(rec.Before, before.Name), rec.Runs+1
+	if err := fs.o.Meta.PutSettingJSON(ctx, restoreSetting(fs.vol), rec); err != nil {
+		return done, err
+	}
+	at := string(rec.Path)
+	_, err = fs.resolveInSnapshot(ctx, before.ID, at)
 	if done.WasMissing = err != nil && fsapi.KindOf(err) == fsapi.NotExist; src == 0 {
-		done.CopyProgress, err = fs.removeMissing(ctx, c, s.ID, r.Path)
+		done.CopyProgress, err = fs.removeMissing(ctx, c, rec.Snapshot, at)
 	} else {
-		done.CopyProgress, err = fs.restoreInPlace(ctx, c, s.ID, src, r.Path, progress)
+		done.CopyProgress, err = fs.restoreInPlace(ctx, c, rec.Snapshot, src, at, progress)
 	}
 	if err == nil {
 		err = fs.Syncfs(ctx)
