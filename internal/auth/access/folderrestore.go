@@ -77,15 +77,13 @@ type FolderRestore struct {
 // FolderRestored counts what a restore has done.
 type FolderRestored struct {
 	Visited, Changed, Removed int64
-	// Retained and Denied each list up to maxSkipped paths that were left unchanged. Retained paths are under
+	// Retained and Denied list all paths that were left unchanged. Retained paths are under
 	// retention. For Denied paths the principal lacks a right, the file type is not restored, or the file was
 	// written during the restore.
 	Retained, Denied []string
 	Written          []string // the paths in Denied that were written during the restore
 	Undo             string   // the name of the snapshot from TakeUndo; empty: nothing was changed
 }
-
-const maxSkipped = 100
 
 // Restore returns a folder to its state in a snapshot, using only operations that the principal is allowed. An
 // entry is restored only if they could read it at the time of the snapshot. It is removed or replaced only if
@@ -111,7 +109,7 @@ func (f Folders) Restore(ctx context.Context, c *fsapi.Cred, req FolderRestore) 
 	if err != nil {
 		return FolderRestored{}, err
 	}
-	r := &folderRestore{v: v, ctx: ctx, c: c, req: req, from: &list[i], top: path, changed: map[string]bool{}}
+	r := &folderRestore{v: v, ctx: ctx, c: c, req: req, from: &list[i], top: path, changed: map[string]bool{}, skipped: map[string]bool{}}
 	// Remove before copying, to free quota.
 	for _, pass := range []func(folderPair) error{r.arrange, r.prune, r.fill} {
 		if err := pass(folderPair{old: r.from.ino, live: top.Ino}); err != nil {
@@ -132,6 +130,7 @@ type folderRestore struct {
 
 	undo    vfs.Snapshot    // zero before the first change
 	changed map[string]bool // the files that arrange has counted, by folderEntry.rel
+	skipped map[string]bool // the entries that done lists, likewise
 	done    FolderRestored
 }
 
@@ -206,8 +205,8 @@ func (r *folderRestore) skip(e *folderEntry, err error) error {
 	default:
 		return err
 	}
-	if path := r.top + e.rel; len(*list) < maxSkipped && !slices.Contains(*list, path) {
-		*list = append(*list, path)
+	if path := r.top + e.rel; !r.skipped[e.rel] {
+		*list, r.skipped[e.rel] = append(*list, path), true
 		if errors.Is(err, errWritten) {
 			r.done.Written = append(r.done.Written, path)
 		}
@@ -361,11 +360,12 @@ func (r *folderRestore) remove(e *folderEntry) error {
 	if err := r.mayDiscard(e, DeleteObject); err != nil {
 		return err
 	}
-	remove := r.v.Unlink
+	var err error
 	if e.live.Type == fsapi.TypeDirectory {
-		remove = r.v.Rmdir
+		err = r.v.Rmdir(r.ctx, r.c, e.dir, e.name)
+	} else {
+		err = r.runIfUnchanged(e, vfs.Op{Kind: vfs.OpRemove, Path: r.top + e.rel})
 	}
-	err := remove(r.ctx, r.c, e.dir, e.name)
 	if err == nil {
 		e.live = fsapi.Attr{}
 		r.done.Removed++
@@ -405,16 +405,14 @@ func (r *folderRestore) put(e *folderEntry) error {
 	if err != nil {
 		return err
 	}
-	temp, flags := r.v.TempName("restore", e.name), vfs.RenameNoReplace
+	temp, path := r.v.TempName("restore", e.name), r.top+e.rel
 	defer forgetTemp(r.v, temp)
-	if e.live.Ino != 0 {
-		flags = 0
-	}
 	if err = r.build(d, e, temp); err == nil && e.live.Ino != 0 {
-		err = r.checkUnchanged(e)
-	}
-	if err == nil {
-		err = r.v.Rename(r.ctx, r.c, e.dir, temp, e.dir, e.name, flags)
+		err = r.runIfUnchanged(e, vfs.Op{Kind: vfs.OpRename, Path: parentOf(path) + "/" + temp, To: path})
+	} else if err == nil {
+		if err = r.v.Rename(r.ctx, r.c, e.dir, temp, e.dir, e.name, vfs.RenameNoReplace); errors.Is(err, fsapi.Exist) {
+			err = errWritten
+		}
 	}
 	if err != nil {
 		return cmp.Or(r.v.Discard(r.ctx, r.c, e.dir, temp), err)
@@ -425,14 +423,21 @@ func (r *folderRestore) put(e *folderEntry) error {
 	return nil
 }
 
-// checkUnchanged fails if a live file was written or replaced since it was looked up, as it can be during a long
-// copy. The undo snapshot would lack that content. The check is not atomic with the rename that follows.
-func (r *folderRestore) checkUnchanged(e *folderEntry) error {
+// runIfUnchanged runs op, which replaces or removes a live file. It returns errWritten if that was written, replaced or moved
+// since it was looked up, as it can be during a long copy: the undo snapshot would lack that content.
+func (r *folderRestore) runIfUnchanged(e *folderEntry, op vfs.Op) error {
 	now, err := r.v.fs.Lookup(r.ctx, fsapi.Root, e.dir, e.name)
-	if err == nil && !sameContent(&e.live, &now) {
+	if errors.Is(err, fsapi.NotExist) && op.Kind == vfs.OpRename || err == nil && !sameContent(&e.live, &now) {
 		return errWritten
 	}
-	return unlessMissing(err)
+	if err != nil {
+		return err
+	}
+	guard := vfs.Op{Kind: vfs.OpSetattr, Path: r.top + e.rel, IfIno: now.Ino, IfChange: now.Change}
+	if _, err = r.v.Batch(r.ctx, r.c, []vfs.Op{guard, op}); errors.Is(err, fsapi.Precondition) || errors.Is(err, fsapi.NotExist) {
+		return errWritten
+	}
+	return err
 }
 
 var errWritten = fsapi.Errorf(fsapi.NotPermitted, "the file was written during the restore")

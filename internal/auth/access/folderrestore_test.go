@@ -2,6 +2,7 @@ package access_test
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"testing"
@@ -24,8 +25,33 @@ func (b beforeCreate) Create(ctx context.Context, c *fsapi.Cred, dir fsapi.Ino, 
 	return b.FS.Create(ctx, c, dir, name, n, flags)
 }
 
-// The undo snapshot lacks a write that arrives while the old version is being copied, so the file must stay.
+// beforeReplace calls hook before each call that could replace a file.
+type beforeReplace struct {
+	vfs.FS
+	hook func()
+}
+
+func (b beforeReplace) Rename(ctx context.Context, c *fsapi.Cred, from fsapi.Ino, name string, to fsapi.Ino, newName string, flags vfs.RenameFlags) error {
+	b.hook()
+	return b.FS.Rename(ctx, c, from, name, to, newName, flags)
+}
+
+func (b beforeReplace) Batch(ctx context.Context, c *fsapi.Cred, ops []vfs.Op) ([]fsapi.Attr, error) {
+	b.hook()
+	return b.FS.Batch(ctx, c, ops)
+}
+
+// The undo snapshot lacks a write that arrives during the restore, so the file must stay.
 func TestFolderRestoreKeepsConcurrentWrite(t *testing.T) {
+	t.Run("during the copy", func(t *testing.T) {
+		testRestoreWithWrite(t, func(fs vfs.FS, hook func()) vfs.FS { return beforeCreate{fs, hook} })
+	})
+	t.Run("at the last moment", func(t *testing.T) {
+		testRestoreWithWrite(t, func(fs vfs.FS, hook func()) vfs.FS { return beforeReplace{fs, hook} })
+	})
+}
+
+func testRestoreWithWrite(t *testing.T, withHook func(vfs.FS, func()) vfs.FS) {
 	r, ctx := newRig(t), t.Context()
 	fs := stack.Start(t, stack.Options{Engine: stack.Mem}).Local
 	stat := func(path string) fsapi.Attr {
@@ -51,7 +77,7 @@ func TestFolderRestoreKeepsConcurrentWrite(t *testing.T) {
 
 	const newest = "the only copy"
 	writer := &access.Principal{Credential: access.Fixed(access.Grant{Role: access.RoleWrite})}
-	view := access.StandaloneView(writer, beforeCreate{fs, sync.OnceFunc(func() { write("/b/busy", newest) })}, "main")
+	view := access.StandaloneView(writer, withHook(fs, sync.OnceFunc(func() { write("/b/busy", newest) })), "main")
 	done, err := access.FoldersOf(view).Restore(ctx, fsapi.Root, access.FolderRestore{
 		Path: "/b", ID: "snapshot/old", Snapshots: []vfs.Snapshot{old}, Progress: func(*access.FolderRestored) {},
 		TakeUndo: func(ctx context.Context, _ *vfs.Snapshot) (vfs.Snapshot, error) {
@@ -64,6 +90,28 @@ func TestFolderRestoreKeepsConcurrentWrite(t *testing.T) {
 	}
 	if busy, idle := stat("/b/busy").Size, stat("/b/idle").Size; busy != int64(len(newest)) || idle != 0 {
 		t.Errorf("busy has %d bytes and idle %d, want %d and 0", busy, idle, len(newest))
+	}
+}
+
+func TestFolderRestoreNamesAllSkippedFiles(t *testing.T) {
+	r, ctx := newRig(t), t.Context()
+	fs := stack.Start(t, stack.Options{Engine: stack.Mem}).Local
+	_, err := fs.Batch(ctx, fsapi.Root, []vfs.Op{{Kind: vfs.OpMkdir, Path: "/b"}})
+	r.ok(err)
+	old, err := fs.CreateSnapshot(ctx, fsapi.Root, vfs.Snapshot{Name: "old"})
+	r.ok(err)
+	var fifos []vfs.Op // only an administrator restores or removes them
+	for i := range 150 {
+		fifos = append(fifos, vfs.Op{Kind: vfs.OpMknod, Path: fmt.Sprint("/b/", i), Type: fsapi.TypeFIFO})
+	}
+	_, err = fs.Batch(ctx, fsapi.Root, fifos)
+	r.ok(err)
+	view := access.StandaloneView(&access.Principal{Credential: access.Fixed(access.Grant{Role: access.RoleWrite})}, fs, "main")
+	done, err := access.FoldersOf(view).Restore(ctx, fsapi.Root, access.FolderRestore{
+		Path: "/b", ID: "snapshot/old", Snapshots: []vfs.Snapshot{old}, Progress: func(*access.FolderRestored) {},
+	})
+	if r.ok(err); len(done.Denied) != len(fifos) {
+		t.Errorf("%d of %d skipped files are named", len(done.Denied), len(fifos))
 	}
 }
 
