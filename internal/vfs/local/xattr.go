@@ -248,7 +248,16 @@ func (fs *FS) changeSettingXattr(ctx context.Context, c *fsapi.Cred, n *node, ch
 	if ch.name == vfs.PolicyXattr {
 		return fs.setPolicy(ctx, c, n, change)
 	}
-	return fs.setRetention(ctx, c, n, policy.Override{Hold: true}, func(policy.Retained) (policy.Retained, error) { return retained, nil })
+	// Only "hold=off" releases a legal hold. The S3 door of another node sends the whole state instead.
+	namesHold := c.Door.Role == fsapi.RoleVersionOwner || strings.Contains(strings.ToLower(string(ch.value)), "hold=")
+	return fs.setRetention(ctx, c, n, policy.Override{Hold: true}, func(old policy.Retained) (policy.Retained, error) {
+		if old.Hold && ch.remove && isAdmin(c) { // as rsync -X does if the source lacks the attribute
+			return old, fsapi.Errorf(fsapi.Immutable, "inode %d is under legal hold: release it with 'strake retention release', or set hold=off", n.ino)
+		}
+		r := retained
+		r.Hold = r.Hold || old.Hold && !ch.remove && !namesHold
+		return r, nil
+	})
 }
 
 // changeXattr implements setxattr(2) and removexattr(2).

@@ -30,6 +30,7 @@ func RunRetention(t *testing.T, open func(t *testing.T) Retainer, caps Caps) {
 		{"legal hold", retentionLegalHold},
 		{"moved by a door that keeps versions", retentionMoves},
 		{"as an attribute", retentionXattr},
+		{"an attribute keeps a legal hold", retentionXattrKeepsHold},
 		{"read-only commits", retentionStartsOnChmod},
 		{"who may", retentionPermissions},
 		{"files only", retentionFilesOnly},
@@ -228,6 +229,21 @@ func retentionXattr(e *retentionEnv) {
 	_, err = e.fs.Getxattr(e.ctx, fsapi.Root, f, vfs.RetentionXattr)
 	e.fails(fsapi.NoAttr, err)
 	e.ok(e.truncate(fsapi.Root, f, 1))
+}
+
+func retentionXattrKeepsHold(e *retentionEnv) {
+	f := e.file(root, "f", 0o644)
+	set := func(value string) policy.Retained {
+		e.ok(e.fs.Setxattr(e.ctx, fsapi.Root, f, vfs.RetentionXattr, []byte(value), 0))
+		r, err := e.retainer.Retention(e.ctx, f)
+		e.ok(err)
+		return r
+	}
+	set("hold=on")
+	e.fails(fsapi.Immutable, e.fs.Removexattr(e.ctx, fsapi.Root, f, vfs.RetentionXattr))
+	period := retainFor(policy.Governance, 1).String()
+	e.equal("after a period was set", set(period).String(), period+" hold=on")
+	e.equal("after the release", set(period+" hold=off").String(), period)
 }
 
 func retentionStartsOnChmod(e *retentionEnv) {
