@@ -32,7 +32,11 @@ type policySetCmd struct {
 }
 
 func (c *policySetCmd) Run(g *globals) error {
-	return setPolicy(g, c.yesFlag, c.target, strings.Join(c.Policy, " "))
+	err := setPolicy(g, c.yesFlag, c.target, strings.Join(c.Policy, " "))
+	if err == nil {
+		warnOfExistingFiles(g, c.target, c.Policy)
+	}
+	return err
 }
 
 func setPolicy(g *globals, yes yesFlag, t target, text string) error {
