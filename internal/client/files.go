@@ -163,6 +163,8 @@ type Upload struct {
 	Mtime    *time.Time // nil: now
 	IfMatch  string     // an ETag; "": no condition
 	IfAbsent bool
+	// Size, unless 0, is the expected size in bytes. The server then deletes nothing from the trash for a body that cannot fit.
+	Size int64
 	// Expect waits for the server to accept the request before the body is sent. A server that refuses a large body
 	// otherwise cuts the connection, and its reason may be lost.
 	Expect bool
@@ -182,6 +184,9 @@ func (c *Client) Put(ctx context.Context, volume, path string, body io.Reader, u
 	}
 	if u.IfAbsent {
 		header.Set("If-None-Match", "*")
+	}
+	if u.Size > 0 {
+		header.Set(api.ExpectedLengthHeader, strconv.FormatInt(u.Size, 10))
 	}
 	if u.Expect {
 		header.Set("Expect", "100-continue")

@@ -93,7 +93,11 @@ func CopyContent(ctx context.Context, src File, off int64, dst File, dstOff, n i
 		var err error
 		if buf == nil {
 			if done, err = src.CopyRange(ctx, off, dst, dstOff, n); errors.Is(err, fsapi.CrossDevice) {
-				buf = make([]byte, min(n, 1<<20))
+				if buf = make([]byte, min(n, 1<<20)); n > int64(len(buf)) { // so that nothing gives way to a copy that cannot fit
+					if err := dst.Allocate(ctx, AllocCheckQuota, dstOff, n); errors.Is(err, fsapi.Quota) {
+						return err
+					}
+				}
 				continue
 			}
 		} else {

@@ -93,7 +93,8 @@ func (w *world) forgetTrash() {
 }
 
 // record acts as a camera recorder, with the trash set to s.how: it writes twice what df offers, and deletes its oldest
-// file whenever df shows no room for three more. Each deletion must show in df, and no write may fail.
+// file whenever df shows no room for three more. Each deletion must show in df, unless it fills the floor of the
+// trash, and no write may fail.
 func record(w *world, s step) error {
 	m, err := makeScratch(w)
 	if err = errors.Join(err, complete(w, s), post(w.front, "/v1/admin/policy", api.PolicySet{Path: scratchDir, Policy: "trash=" + s.how})); err != nil {
@@ -103,19 +104,27 @@ func record(w *world, s step) error {
 	w.forgetTrash()
 	name := func(i int) string { return fmt.Sprint(scratchDir, "/", i) }
 	offered, err := m.available(scratchDir)
-	oldest := 0
+	oldest, inFloor := 0, 0
+	if s.how != "off" {
+		inFloor = smallDisk/10/size + 1
+	}
 	for i := 0; err == nil && i < 2*offered/size; i++ {
 		var before int
-		if before, err = m.available(scratchDir); err == nil && before < 3*size && oldest < i {
+		before, err = m.available(scratchDir)
+		for shown := false; err == nil && before < 3*size && oldest < i && !shown; oldest++ {
 			err = m.remove(name(oldest))
-			oldest++
-			w.await("df shows the deletion", func() error {
+			isShown := func() error {
 				after, err := m.available(scratchDir)
 				if err == nil && after < before+size/2 {
 					err = fmt.Errorf("it showed %d bytes, and shows %d", before, after)
 				}
 				return err
-			})
+			}
+			if shown = inFloor == 0 || isShown() == nil; shown {
+				w.await("df shows the deletion", isShown)
+			} else {
+				inFloor--
+			}
 		}
 		w.fresh++
 		if err := m.create(name(i), content(40_000+w.fresh, size), true); err != nil {

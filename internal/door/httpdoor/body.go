@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net/http"
+	"strconv"
 
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 )
@@ -34,7 +37,8 @@ func BodyError(err error) error {
 
 // CheckQuota returns fsapi.Quota if the n bytes that a request announces for f, from an offset on, would exceed a quota.
 // Called before the body is read, it spares a client that expects "100 Continue" from sending it. It reserves nothing,
-// and leaves all other errors to the writes. A negative n is an unknown length.
+// and leaves all other errors to the writes, but keeps the trash from giving way to a body that cannot fit.
+// A negative n is an unknown length.
 func CheckQuota(ctx context.Context, f vfs.File, off, n int64) error {
 	if n <= receiveBuffer { // the first write checks the quota for the whole body
 		return nil
@@ -43,6 +47,14 @@ func CheckQuota(ctx context.Context, f vfs.File, off, n int64) error {
 		return err
 	}
 	return nil
+}
+
+// ExpectedLength returns the size that a request announces for its body, or -1. A body in chunks may have an estimate.
+func ExpectedLength(r *http.Request) int64 {
+	if n, err := strconv.ParseInt(r.Header.Get(api.ExpectedLengthHeader), 10, 64); r.ContentLength < 0 && err == nil && n >= 0 {
+		return n
+	}
+	return r.ContentLength
 }
 
 // receiveBuffer is the size in bytes of the largest write that Receive makes.

@@ -345,7 +345,7 @@ func (u *upload) renameNoReplace(tmp string) (fsapi.Attr, error) {
 
 // copyBody writes the request body to f at offset start. It fails if the body is incomplete.
 func (u *upload) copyBody(f vfs.File, start int64) error {
-	n, err := httpdoor.Receive(u.ctx, f, start, u.r.Body, u.r.ContentLength)
+	n, err := httpdoor.Receive(u.ctx, f, start, u.r.Body, httpdoor.ExpectedLength(u.r))
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/auth/access"
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/vfs"
@@ -201,7 +202,7 @@ func (u *upload) storeStreamed() (fsapi.Attr, error) {
 	if err != nil {
 		return fsapi.Attr{}, err
 	}
-	n, err := httpdoor.Receive(u.ctx, f, 0, u.body, u.r.ContentLength)
+	n, err := httpdoor.Receive(u.ctx, f, 0, u.body, httpdoor.ExpectedLength(u.r))
 	if err == nil {
 		err = u.verifyBody(n)
 	}
@@ -273,7 +274,7 @@ func (u *upload) publishNew(ino fsapi.Ino, tmp string) (a fsapi.Attr, err error)
 // verifyBody checks a body of n bytes against OC-Checksum, and against X-Expected-Entity-Length, which Finder
 // sends with chunked uploads.
 func (u *upload) verifyBody(n int64) error {
-	text := u.r.Header.Get("X-Expected-Entity-Length")
+	text := u.r.Header.Get(api.ExpectedLengthHeader)
 	if want, err := strconv.ParseInt(text, 10, 64); text != "" && u.r.ContentLength < 0 && (err != nil || want != n) {
 		return fsapi.Errorf(fsapi.Invalid, "%d bytes came, and X-Expected-Entity-Length is %s: send the file again", n, text)
 	}

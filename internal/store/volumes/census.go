@@ -12,11 +12,12 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
 )
 
-// This file counts the space that deleting the trash and the spare snapshots would free. Their references to
-// chunks are called expendable.
+// This file counts the space that deleting the trash and the spare snapshots would free, apart from the floor. Their
+// references to chunks are called expendable.
 //
 // A file's size is a poor measure: it may be compressed, on another tier, or share its chunks. So a census counts
 // chunks, and only those whose references are all expendable. It records the bytes of each segment that are still
@@ -41,7 +42,6 @@ const (
 type holder struct {
 	v              *Volume
 	ino            fsapi.Ino
-	deleted        int64 // Unix nanoseconds
 	oldest, newest fsapi.SnapshotID
 }
 
@@ -76,10 +76,11 @@ func (m sharedChunks) addRef(r meta.ExpendableRef, h holder) []holder {
 // trashCursor reads a volume's trash from its oldest entry.
 type trashCursor struct {
 	meta.Expendable
-	v     *Volume
-	page  []meta.TrashEntry // unread entries; the caller consumes them from the front
-	last  *meta.TrashEntry
-	inUse []meta.TrashEntry // passed over, because they were open or dirty
+	v      *Volume
+	finder meta.DeletionFinder
+	page   []meta.TrashEntry // unread entries; the caller consumes them from the front
+	last   *meta.TrashEntry
+	inUse  []meta.TrashEntry // passed over, because they were open or dirty
 }
 
 // fill reads the next page if the current one is used up. It returns false at the end of the trash.
@@ -92,8 +93,10 @@ func (c *trashCursor) fill(ctx context.Context) (ok bool, err error) {
 	return err == nil && len(c.page) > 0, err
 }
 
-// readRest calls fn for the references of the entries that it has not reported yet, and returns the bytes that they use.
-func (c *trashCursor) readRest(ctx context.Context, fn func(meta.ExpendableRef)) (bytes int64, err error) {
+// readRest calls fn for the references of the entries beyond the floor that it has not reported yet. It returns the bytes
+// that all entries use which it has read.
+func (c *trashCursor) readRest(ctx context.Context, floor *trashFloor, fn func(meta.ExpendableRef)) (bytes int64, err error) {
+	c.finder = meta.DeletionFinder{}
 	for c.page, c.inUse = append(c.inUse, c.page...), nil; ; {
 		if ok, err := c.fill(ctx); !ok {
 			return bytes, err
@@ -101,6 +104,10 @@ func (c *trashCursor) readRest(ctx context.Context, fn func(meta.ExpendableRef))
 		e, report := c.page[0], fn
 		if open, dirty := (local.Deleted{FS: c.v.Local}).InUse(e.Ino); open || dirty {
 			c.inUse, report = append(c.inUse, e), func(meta.ExpendableRef) {}
+		} else if stays, err := floor.has(ctx, c, true); err != nil {
+			return bytes, err
+		} else if stays {
+			report = func(meta.ExpendableRef) {}
 		}
 		c.page = c.page[1:]
 		used, err := c.OfTrashed(ctx, e.Ino, report)
@@ -115,6 +122,7 @@ type census struct {
 	shared          sharedChunks
 	needed, changed map[fsapi.SegmentID]int64 // needed bytes by segment; changed has the entries not yet passed to upkeep
 	trash           map[*Volume]*trashCursor
+	floor           *trashFloor
 	trashWrites     uint64 // meta.Trackers.TrashWrites before the cursors last reached the end
 	surplus         upkeep.DriveBytes
 }
@@ -140,12 +148,12 @@ type spaceCounter struct {
 	census     *census                   // nil before the first; owned by updating
 	released   map[fsapi.VolumeID]uint64 // meta.VolumeChanges.Removals before the last release; owned by updating
 
-	mu        sync.Mutex               // guards the rest
-	sum       upkeep.DriveBytes        // never changed, only replaced
-	trashBase map[fsapi.VolumeID]int64 // the bytes in the trash when meta.VolumeChanges.TrashBytes was 0; nil before the first census
-	seq       kv.Seq                   // before the last recount
-	took      time.Duration            // of the last recount
-	next      time.Time                // earliest start of the next
+	mu    sync.Mutex                    // guards the rest
+	sum   upkeep.DriveBytes             // never changed, only replaced
+	trash map[fsapi.VolumeID]trashCount // nil before the first census
+	seq   kv.Seq                        // before the last recount
+	took  time.Duration                 // of the last recount
+	next  time.Time                     // earliest start of the next
 }
 
 // current returns the bytes that the drives can give up, besides evictable copies. After timeout or an error it returns
@@ -174,14 +182,43 @@ func (c *spaceCounter) isRecountDue() (due, quick bool) {
 	return seq != c.seq && (wait <= 0 || wait > trashShare*c.took), c.took < quickRecount // the clock may have been set back
 }
 
-// trashOf returns the bytes that the files in a volume's trash use, if it gives way.
+// trashCount is the size of a volume's trash at a census, in bytes.
+type trashCount struct {
+	bytes   int64
+	tracked int64 // meta.VolumeChanges.TrashBytes
+	// The floor under the volume's quota, and the most that it can hold. Both are 0 without a quota.
+	floor, maxFloor int64
+}
+
+// trashOf returns the bytes of a volume's trash that give way to its quota. Deletions since the census fill the floor first.
 func (c *spaceCounter) trashOf(vol fsapi.VolumeID) int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.trashBase == nil || !c.s.o.Config.GC.TrashGivesWay {
+	if c.trash == nil || !c.s.o.Config.GC.TrashGivesWay {
 		return 0
 	}
-	return max(c.trashBase[vol]+c.s.o.Meta.Trackers().Volume(vol).TrashBytes.Load(), 0)
+	t := c.trash[vol]
+	added := c.s.o.Meta.Trackers().Volume(vol).TrashBytes.Load() - t.tracked
+	return max(t.bytes+added-min(t.floor+max(added, 0), t.maxFloor), 0)
+}
+
+// countVolume adds a volume to a census.
+func (c *spaceCounter) countVolume(ctx context.Context, n *census, v *Volume, spare []vfs.Snapshot) (t trashCount, err error) {
+	if n.trash[v], t.bytes, err = c.s.eachExpendable(ctx, v, spare, n.floor, n.add); err != nil {
+		return t, err
+	}
+	t.tracked = c.s.o.Meta.Trackers().Volume(v.ID).TrashBytes.Load()
+	var q meta.Quota
+	err = c.s.o.Meta.View(ctx, v.ID, func(tx *meta.Tx) (err error) {
+		q, err = tx.Quota(fsapi.RootIno)
+		return err
+	})
+	if t.maxFloor = q.Bytes / floorDivisor; err != nil || q.Bytes == 0 || t.bytes == 0 {
+		return t, err
+	}
+	floor, err := c.s.measureFloor(ctx, []*Volume{v}, quotaScale(q.Bytes))
+	t.floor = floor.bytes
+	return t, err
 }
 
 // recount replaces the census if a recount is due. It schedules the next one like a token bucket: idle time earns
@@ -194,15 +231,15 @@ func (c *spaceCounter) recount(ctx context.Context) (err error) {
 	if err := c.updating.run(ctx, nil, c.update); err != nil { // or dead chunks would count as needed
 		return err
 	}
-	seq, begun, base := o.Engine.LastSeq(), o.Clock.Now(), map[fsapi.VolumeID]int64{}
+	seq, begun, vols, trash := o.Engine.LastSeq(), o.Clock.Now(), c.s.unfrozenVolumes(), map[fsapi.VolumeID]trashCount{}
 	n := &census{shared: sharedChunks{}, needed: map[fsapi.SegmentID]int64{}, changed: map[fsapi.SegmentID]int64{}, trash: map[*Volume]*trashCursor{}}
-	for _, v := range c.s.unfrozenVolumes() {
-		spare, failed := c.s.volumes.scheduled.spare(ctx, v)
-		if failed == nil {
-			n.trash[v], base[v.ID], failed = c.s.eachExpendable(ctx, v, spare, n.add)
-			base[v.ID] -= o.Meta.Trackers().Volume(v.ID).TrashBytes.Load()
-		}
-		err = cmp.Or(err, IgnoreNotExist(failed))
+	spare, err := c.s.spareSnapshots(ctx, vols)
+	if err == nil && o.Config.GC.TrashGivesWay {
+		n.floor, err = c.s.measureFloor(ctx, vols, c.s.storeScale())
+	}
+	for i := 0; i < len(vols) && err == nil; i++ {
+		trash[vols[i].ID], err = c.countVolume(ctx, n, vols[i], spare[vols[i]])
+		err = IgnoreNotExist(err)
 	}
 	if err == nil {
 		n.surplus, err = o.Upkeep.Space.Surplus(ctx, n.needed)
@@ -218,7 +255,7 @@ func (c *spaceCounter) recount(ctx context.Context) (err error) {
 	defer c.mu.Unlock()
 	saved := min(max(begun.Sub(c.next), 0), trashShare*quickRecount)
 	if c.took, c.next = took, begun.Add(trashShare*took-saved); err == nil {
-		c.seq, c.trashBase = seq, base
+		c.seq, c.trash = seq, trash
 	} else if ctx.Err() == nil {
 		o.Log.Warn("cannot count the space of deleted files", "err", err)
 	}
@@ -272,7 +309,7 @@ func (c *spaceCounter) addNewTrash(ctx context.Context, n *census, vols []*Volum
 			n.trash[v] = c.s.trashCursor(v)
 		}
 		if t := n.trash[v]; writes != n.trashWrites || len(t.inUse) > 0 {
-			if _, err := t.readRest(ctx, n.add); err != nil {
+			if _, err := t.readRest(ctx, n.floor, n.add); err != nil {
 				return err
 			}
 		}

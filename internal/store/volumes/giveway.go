@@ -58,20 +58,18 @@ func (s *Space) trashCursor(v *Volume) *trashCursor {
 	return &trashCursor{Expendable: meta.Expendable{Store: s.o.Meta, Volume: v.ID}, v: v}
 }
 
-// eachExpendable calls fn for each chunk reference of a volume's spare snapshots, and of its trash if that gives
-// way. It returns a cursor at the end of the trash, and the bytes that the trashed files use.
-func (s *Space) eachExpendable(ctx context.Context, v *Volume, spare []vfs.Snapshot, fn func(meta.ExpendableRef)) (c *trashCursor, trash int64, err error) {
+// eachExpendable calls fn for each chunk reference of a volume's spare snapshots, and of its trash beyond the floor if that
+// gives way. It returns a cursor at the end of the trash, and the bytes that the trashed files use.
+func (s *Space) eachExpendable(ctx context.Context, v *Volume, spare []vfs.Snapshot, floor *trashFloor, fn func(meta.ExpendableRef)) (c *trashCursor, trash int64, err error) {
 	c = s.trashCursor(v)
-	for i := range spare {
-		c.Spare = append(c.Spare, spare[i].ID)
-	}
+	c.Spare = snapshotIDs(spare)
 	for _, id := range c.Spare {
 		if err := c.OfSnapshot(ctx, id, fn); err != nil {
 			return c, 0, err
 		}
 	}
 	if s.o.Config.GC.TrashGivesWay {
-		trash, err = c.readRest(ctx, fn)
+		trash, err = c.readRest(ctx, floor, fn)
 	}
 	return c, trash, err
 }
@@ -141,13 +139,21 @@ func (p *deletionPlan) choose(ctx context.Context) (met bool, err error) {
 	return met, nil
 }
 
-// freeTrash purges the files that were deleted first, in any volume. It keeps those whose space would not help.
+// freeTrash purges the oldest deletions of any volume. It keeps the floor, and the deletions whose space would not help.
 func (s *Space) freeTrash(ctx context.Context, sh *shortage) (freed bool, err error) {
 	if !s.o.Config.GC.TrashGivesWay {
 		return false, nil
 	}
+	vols, planned := s.unfrozenVolumes(), maps.Clone(sh.Planned)
+	return s.floor.try(ctx, s, vols, s.storeScale(), func(floor *trashFloor) (bool, error) {
+		sh.Planned = maps.Clone(planned)
+		return s.freeTrashBeyond(ctx, sh, vols, floor)
+	})
+}
+
+func (s *Space) freeTrashBeyond(ctx context.Context, sh *shortage, vols []*Volume, floor *trashFloor) (freed bool, err error) {
 	var cursors []*trashCursor
-	for _, v := range s.unfrozenVolumes() {
+	for _, v := range vols {
 		cursors = append(cursors, s.trashCursor(v))
 	}
 	p := s.newPlan(sh)
@@ -161,9 +167,12 @@ func (s *Space) freeTrash(ctx context.Context, sh *shortage) (freed bool, err er
 			break
 		}
 		c := slices.MinFunc(cursors, func(a, b *trashCursor) int { return a.page[0].Deleted.Compare(b.page[0].Deleted) })
-		h := holder{v: c.v, ino: c.page[0].Ino, deleted: c.page[0].Deleted.UnixNano()}
-		c.page = c.page[1:]
-		if open, _ := (local.Deleted{FS: c.v.Local}).InUse(h.ino); open {
+		h := holder{v: c.v, ino: c.page[0].Ino}
+		stays, failed := floor.has(ctx, c, false)
+		if c.page = c.page[1:]; failed != nil {
+			return false, failed
+		}
+		if open, _ := (local.Deleted{FS: c.v.Local}).InUse(h.ino); open || stays {
 			continue
 		}
 		if _, err = c.OfTrashed(ctx, h.ino, func(r meta.ExpendableRef) { p.addRef(r, h) }); err == nil {
@@ -173,12 +182,12 @@ func (s *Space) freeTrash(ctx context.Context, sh *shortage) (freed bool, err er
 	if err != nil || !sh.helps() {
 		return false, err
 	}
-	entries := map[*Volume][]local.TrashEntry{}
+	chosen := map[*Volume][]fsapi.Ino{}
 	for h := range p.chosen {
-		entries[h.v] = append(entries[h.v], local.TrashEntry{Ino: h.ino, Deleted: time.Unix(0, h.deleted)})
+		chosen[h.v] = append(chosen[h.v], h.ino)
 	}
-	for v, list := range entries {
-		n, failed := local.Deleted{FS: v.Local}.Purge(ctx, list)
+	for v, list := range chosen {
+		n, failed := local.Deleted{FS: v.Local}.PurgeWhole(ctx, list)
 		if err = cmp.Or(err, failed); n > 0 {
 			freed, err = true, cmp.Or(err, s.noteTrash(ctx, v, n))
 		}
@@ -195,6 +204,8 @@ type quotaPurger struct {
 	// that saves a scan for each refused write. tooMany is 0 before such a scan. Owned by s.freeing.
 	tooMany int64
 	writes  uint64
+	limit   int64      // of the last call; owned by s.freeing
+	floor   floorCache // owned by s.freeing
 }
 
 // purge implements local.Options.PurgeTrash and PurgeTrashInodes.
@@ -204,11 +215,11 @@ func (q *quotaPurger) purge(ctx context.Context, amount, limit int64, dryRun boo
 		return false, nil
 	}
 	err := s.freeing.run(ctx, nil, func(ctx context.Context) error {
-		list, err := q.oldest(ctx, v, amount, min(limit/marginDivisor, local.MaxSpaceMargin))
+		list, err := q.choose(ctx, v, amount, limit)
 		if err != nil || dryRun {
 			return err
 		}
-		n, err := local.Deleted{FS: v.Local}.Purge(ctx, list)
+		n, err := local.Deleted{FS: v.Local}.PurgeWhole(ctx, list)
 		return cmp.Or(err, s.noteTrash(ctx, v, n))
 	})
 	if errors.Is(err, errExhausted) || errors.Is(err, fsapi.Busy) {
@@ -217,37 +228,53 @@ func (q *quotaPurger) purge(ctx context.Context, amount, limit int64, dryRun boo
 	return err == nil, err
 }
 
-// oldest returns the oldest closed files in the trash that together use amount, plus margin if possible. It
-// returns errExhausted if they use less than amount.
-func (q *quotaPurger) oldest(ctx context.Context, v *Volume, amount, margin int64) (list []local.TrashEntry, _ error) {
+// choose returns the oldest closed files beyond the floor that together use amount, plus a margin if possible. It returns
+// errExhausted if they use less than amount. A quota of inodes has no floor.
+func (q *quotaPurger) choose(ctx context.Context, v *Volume, amount, limit int64) (list []fsapi.Ino, err error) {
+	if limit != q.limit {
+		q.limit, q.tooMany, q.floor = limit, 0, floorCache{}
+	}
 	writes := q.s.o.Meta.Trackers().TrashWrites()
 	if q.tooMany > 0 && amount >= q.tooMany && writes == q.writes {
 		return nil, errExhausted
 	}
-	var closed, all int64
-	for c := q.s.trashCursor(v); closed < amount+margin; c.page = c.page[1:] {
-		if ok, err := c.fill(ctx); err != nil {
-			return nil, err
-		} else if !ok {
-			q.tooMany, q.writes = all+1, writes
-			break
+	var all int64
+	oldest := func(floor *trashFloor) (bool, error) {
+		var closed int64
+		list, all = nil, 0
+		for c := q.s.trashCursor(v); closed < amount+min(limit/marginDivisor, local.MaxSpaceMargin); c.page = c.page[1:] {
+			if ok, err := c.fill(ctx); !ok {
+				return closed >= amount && err == nil, err
+			}
+			if stays, err := floor.has(ctx, c, false); err != nil {
+				return false, err
+			} else if stays {
+				continue
+			}
+			ino := c.page[0].Ino
+			used, err := c.OfTrashed(ctx, ino, func(meta.ExpendableRef) {})
+			if q.inodes {
+				used = min(used, 1)
+			}
+			if all += used; err != nil {
+				return false, err
+			}
+			if open, _ := (local.Deleted{FS: v.Local}).InUse(ino); !open && used > 0 {
+				closed, list = closed+used, append(list, ino)
+			}
 		}
-		e := c.page[0]
-		used, err := c.OfTrashed(ctx, e.Ino, func(meta.ExpendableRef) {})
-		if q.inodes {
-			used = min(used, 1)
-		}
-		if all += used; err != nil {
-			return nil, err
-		}
-		if open, _ := (local.Deleted{FS: v.Local}).InUse(e.Ino); !open && used > 0 {
-			closed, list = closed+used, append(list, local.TrashEntry{Ino: e.Ino, Deleted: e.Deleted})
-		}
+		return true, nil
 	}
-	if closed < amount {
-		return nil, errExhausted
+	var enough bool
+	if q.inodes {
+		enough, err = oldest(nil)
+	} else {
+		enough, err = q.floor.try(ctx, q.s, []*Volume{v}, quotaScale(limit), oldest)
 	}
-	return list, nil
+	if !enough && err == nil {
+		q.tooMany, q.writes, err = all+1, writes, errExhausted
+	}
+	return list, err
 }
 
 // trashGaveWaySetting holds Space.gaveWay as JSON, so that a restart or a failover does not lose the notice.
@@ -284,10 +311,11 @@ func (s *Space) trashProblems(v *Volume) []problem.Problem {
 
 // freeSnapshots deletes spare snapshots, in the order of splitSpare. It keeps those whose space would not help.
 func (s *Space) freeSnapshots(ctx context.Context, sh *shortage) (freed bool, err error) {
-	sc, p, spare := &s.volumes.scheduled, s.newPlan(sh), map[*Volume][]vfs.Snapshot{}
-	for _, v := range s.unfrozenVolumes() {
-		if spare[v], err = sc.spare(ctx, v); len(spare[v]) > 0 {
-			_, _, err = s.eachExpendable(ctx, v, spare[v], func(r meta.ExpendableRef) { p.addRef(r, holder{v: v, oldest: r.Oldest, newest: r.Newest}) })
+	sc, p, vols := &s.volumes.scheduled, s.newPlan(sh), s.unfrozenVolumes()
+	spare, err := s.spareSnapshots(ctx, vols)
+	for _, v := range vols {
+		if len(spare[v]) > 0 { // freeTrash has just measured the floor
+			_, _, err = s.eachExpendable(ctx, v, spare[v], s.floor.last, func(r meta.ExpendableRef) { p.addRef(r, holder{v: v, oldest: r.Oldest, newest: r.Newest}) })
 		}
 		if err != nil {
 			return false, err
@@ -329,7 +357,7 @@ func (s *Space) freeSnapshots(ctx context.Context, sh *shortage) (freed bool, er
 
 func (h holder) has(s vfs.Snapshot) bool { return h.oldest <= s.ID && s.ID <= h.newest }
 
-// spare returns the snapshots of a volume that give way.
+// spare returns the snapshots of a volume that give way, unless they are in the floor.
 func (sc *scheduler) spare(ctx context.Context, v *Volume) ([]vfs.Snapshot, error) {
 	if s, err := sc.load(ctx, v.ID); err != nil || !s.GivesWay {
 		return nil, err

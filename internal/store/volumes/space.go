@@ -14,6 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/core/units"
 	"github.com/strakefs/strake/internal/store/drives"
 	"github.com/strakefs/strake/internal/vfs/local"
 )
@@ -41,16 +42,18 @@ var errExhausted = fsapi.Errorf(fsapi.NoSpace, "no more space can be given up")
 // report that as available (D30).
 //
 // It works in rounds, one at a time. A round measures the drives and frees space from the first of its sources
-// that has any, so garbage and cached copies always go before trash and snapshots. Safe for concurrent use.
+// that has any, so garbage and cached copies always go before trash and snapshots. The newest of those never go
+// (floor.go). Safe for concurrent use.
 type Space struct {
 	o       *Options
 	volumes *Table
 	counter spaceCounter
 
 	freeing  soloTask
-	failures map[string]roundFailure // by copies; owned by freeing
-	unseen   int                     // rounds in a row whose deletions the drives did not show; owned by freeing
-	freedAt  atomic.Int64            // when a round last freed something, in Unix nanoseconds
+	failures map[roundKind]roundFailure // owned by freeing
+	unseen   int                        // rounds in a row whose deletions the drives did not show; owned by freeing
+	floor    floorCache                 // owned by freeing
+	freedAt  atomic.Int64               // when a round last freed something, in Unix nanoseconds
 
 	gaveWay atomic.Pointer[map[fsapi.VolumeID]gaveWay] // of the trash
 }
@@ -85,6 +88,12 @@ type shortage struct {
 	helps func() bool
 }
 
+// roundKind identifies the rounds that have the same sources.
+type roundKind struct {
+	copies      string
+	keepHistory bool
+}
+
 // roundFailure describes the rounds that have freed nothing since the last success.
 type roundFailure struct {
 	err         error
@@ -94,7 +103,7 @@ type roundFailure struct {
 }
 
 func newSpace(vs *Table) *Space {
-	s := &Space{o: &vs.o, volumes: vs, freeing: newSoloTask(&vs.o), failures: map[string]roundFailure{}}
+	s := &Space{o: &vs.o, volumes: vs, freeing: newSoloTask(&vs.o), failures: map[roundKind]roundFailure{}}
 	s.gaveWay.Store(new(map[fsapi.VolumeID]gaveWay))
 	s.counter = spaceCounter{s: s, updating: newSoloTask(s.o), recounting: newSoloTask(s.o), released: map[fsapi.VolumeID]uint64{}}
 	return s
@@ -161,33 +170,34 @@ func (s *Space) AddOffered(ctx context.Context, list []api.Drive) {
 }
 
 // makeRoom implements local.Options.MakeRoom.
-func (s *Space) makeRoom(ctx context.Context, copies []policy.Copy, need int64, wait bool) error {
-	round := func(ctx context.Context) error { return s.roundUnlessFutile(ctx, copies, need, wait) }
+func (s *Space) makeRoom(ctx context.Context, r local.RoomRequest) error {
+	round := func(ctx context.Context) error { return s.roundUnlessFutile(ctx, r) }
 	if !s.isActive() {
 		return errExhausted
 	}
-	if need == 0 {
+	if r.Need == 0 {
 		s.freeing.tryStart(round)
 		return nil
 	}
 	err := s.freeing.run(ctx, nil, round)
-	if wait && fsapi.KindOf(err) == fsapi.Busy {
+	if r.Urgent && fsapi.KindOf(err) == fsapi.Busy {
 		err = clock.Sleep(ctx, s.o.Clock, spacePoll)
 	}
 	return err
 }
 
-// roundUnlessFutile runs a round, or reuses the error of one that has just failed. urgent means that a write fails
-// without the space. An urgent call retries at once if the last round was quick or files were deleted since.
+// roundUnlessFutile runs a round, or reuses the error of one that has just failed. An urgent call retries at
+// once if the last round was quick or files were deleted since.
 //
 // It returns fsapi.CodeOutage if the space depends on an unreachable drive, fsapi.Busy while waiting may help for
 // another reason, and otherwise fsapi.NoSpace.
-func (s *Space) roundUnlessFutile(ctx context.Context, copies []policy.Copy, need int64, urgent bool) error {
-	key, now, removals := policy.Copies(copies).String(), s.o.Clock.Now(), s.removals()
+func (s *Space) roundUnlessFutile(ctx context.Context, r local.RoomRequest) error {
+	key, urgent := roundKind{policy.Copies(r.Copies).String(), r.KeepHistory}, r.Urgent
+	now, removals := s.o.Clock.Now(), s.removals()
 	f := s.failures[key]
 	idle := now.Sub(f.last).Abs()
 	if f.err == nil || idle >= min(futileShare*f.took, blockedTimeout) || urgent && (f.took < time.Second || removals != f.removals) {
-		err := s.round(ctx, copies, need)
+		err := s.round(ctx, r)
 		if err == nil {
 			delete(s.failures, key)
 			return nil
@@ -200,7 +210,7 @@ func (s *Space) roundUnlessFutile(ctx context.Context, copies []policy.Copy, nee
 	}
 	if urgent && f.since.IsZero() {
 		if f.since = now; isBlocked(f.err) {
-			s.o.Log.Warn("writes wait for space that cannot be freed yet", "copies", key, "err", f.err)
+			s.o.Log.Warn("writes wait for space that cannot be freed yet", "copies", key.copies, "err", f.err)
 		}
 	}
 	s.failures[key] = f
@@ -227,10 +237,11 @@ func (s *Space) removals() uint64 {
 	return n
 }
 
-// round frees space from the first source that has any. It returns nil if it has freed some, or if need bytes and
+// round frees space from the first source that has any. It returns nil if it has freed some, or if r.Need bytes and
 // half the margin are free already. It returns errExhausted if no source has any. Other errors mean that space
 // cannot be freed right now.
-func (s *Space) round(ctx context.Context, copies []policy.Copy, need int64) error {
+func (s *Space) round(ctx context.Context, r local.RoomRequest) error {
+	copies, need := r.Copies, r.Need
 	f, err := s.measure(ctx, copies)
 	free, margin := f.With(ctx, nil, false).AllCopies, min(f.Size(ctx)/marginDivisor, local.MaxSpaceMargin)
 	if err != nil || free >= need+margin/2 {
@@ -255,7 +266,7 @@ func (s *Space) round(ctx context.Context, copies []policy.Copy, need int64) err
 	short := sh.Drives()
 	reported, recorded := f.Usage(short)
 	for _, source := range s.sources() {
-		if sh.IsMet() {
+		if sh.IsMet() || source.precious && r.KeepHistory {
 			break
 		}
 		if source.precious && unreachable != "" {
@@ -279,6 +290,9 @@ func (s *Space) round(ctx context.Context, copies []policy.Copy, need int64) err
 	if sh.helps() {
 		return fsapi.Errorf(fsapi.Busy, "the space of deleted data cannot be freed yet ('strake gc' says why)")
 	}
+	if r.KeepHistory {
+		return errExhausted
+	}
 	// These go last, because they may be acknowledged data. An error leaves the store full, which is what the writer must hear.
 	if freed, _ := s.o.Upkeep.Space.FreeCrashLeftovers(ctx); freed {
 		return s.awaitFreed(ctx, copies, short, reported, recorded)
@@ -286,12 +300,16 @@ func (s *Space) round(ctx context.Context, copies []policy.Copy, need int64) err
 	return s.exhausted(ctx)
 }
 
-// exhausted returns errExhausted, and mentions the quarantine if that takes space.
+// exhausted returns errExhausted, and mentions the floor and the quarantine if they take space. REQUIRES s.freeing.
 func (s *Space) exhausted(ctx context.Context) error {
-	if use, _ := s.o.Upkeep.QuarantineUse(ctx); use.Advice() != "" {
-		return fsapi.Errorf(fsapi.NoSpace, "%w. %s", errExhausted, use.Advice())
+	err := errExhausted
+	if f := s.floor.last; f != nil && f.bytes > 0 {
+		err = fsapi.Errorf(fsapi.NoSpace, "%w. The newest deleted files keep up to %s: 'strake trash empty' frees that", err, units.FormatSize(f.bytes))
 	}
-	return errExhausted
+	if use, _ := s.o.Upkeep.QuarantineUse(ctx); use.Advice() != "" {
+		err = fsapi.Errorf(fsapi.NoSpace, "%w. %s", err, use.Advice())
+	}
+	return err
 }
 
 // awaitFreed waits until the drives report the space of the deleted segments as free. Otherwise the next round
@@ -341,7 +359,7 @@ func (s *Space) freeForPendingCopy(ctx context.Context) {
 				}
 				break
 			}
-			err = cmp.Or(err, s.roundUnlessFutile(ctx, seg.Want, seg.Size, false))
+			err = cmp.Or(err, s.roundUnlessFutile(ctx, local.RoomRequest{Copies: seg.Want, Need: seg.Size}))
 		}
 		return err
 	})

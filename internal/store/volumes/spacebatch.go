@@ -72,7 +72,7 @@ func (b *spaceBatch) delayIfFull(ctx context.Context, err error) error {
 		if s.evictFor(ctx, b.copies, need) {
 			return nil
 		}
-		return s.roundUnlessFutile(ctx, b.copies, need, true)
+		return s.roundUnlessFutile(ctx, local.RoomRequest{Copies: b.copies, Need: need, Urgent: true})
 	})
 	if errors.Is(why, fsapi.CodeOutage) {
 		return why

@@ -33,6 +33,7 @@ func (f *file) allocate(ctx context.Context, call fsapi.Call, mode vfs.AllocMode
 		return fsapi.Errorf(fsapi.FileTooBig, "fallocate of %d bytes at %d goes past %d", length, off, int64(fsapi.MaxFileSize))
 	}
 	if mode == vfs.AllocCheckQuota {
+		f.fs.admission.space.announce(ctx, &f.fs.admission, f, off, length)
 		return f.fs.admission.chargeQuotas(ctx, f.n, off, length, true)
 	}
 	op, err := allocOperationFor(mode)

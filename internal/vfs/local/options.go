@@ -68,10 +68,8 @@ type Options struct {
 	// Offer is FreeSpace plus the space that MakeRoom would give up (D30). trash is the part of the volume's usage that
 	// statfs leaves out. Offer and MakeRoom are set together, or both nil.
 	Offer func(ctx context.Context, copies []policy.Copy) (free FreeSpace, trash int64, err error)
-	// MakeRoom gives up some space towards need free bytes, and returns fsapi.NoSpace or fsapi.CodeOutage if it cannot.
-	// Only with wait does it wait for space that cannot be given up right now.
-	// With need 0 it works ahead in the background, and does not block.
-	MakeRoom func(ctx context.Context, copies []policy.Copy, need int64, wait bool) error
+	// MakeRoom gives up some space, and returns fsapi.NoSpace or fsapi.CodeOutage if it cannot.
+	MakeRoom func(context.Context, RoomRequest) error
 	// PurgeTrash, if set, deletes the oldest files of the trash to free bytes under the volume's quota, which is limit bytes.
 	// It reports whether the trash has that many. If not, or with dryRun, it deletes nothing.
 	PurgeTrash func(ctx context.Context, bytes, limit int64, dryRun bool) (bool, error)
@@ -178,3 +176,14 @@ var (
 	_ Blob      = blobAdapter{}
 	_ BlobBatch = (*blob.Batch)(nil)
 )
+
+// RoomRequest is the argument of Options.MakeRoom.
+type RoomRequest struct {
+	Copies []policy.Copy
+	// Need is the number of bytes that should be free. With 0, MakeRoom works ahead in the background, and does not block.
+	Need int64
+	// Urgent means that a write fails without the space. Only then does MakeRoom wait for space that cannot be given up right now.
+	Urgent bool
+	// KeepHistory spares all that a user may miss, such as the trash and snapshots.
+	KeepHistory bool
+}

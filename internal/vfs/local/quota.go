@@ -344,6 +344,8 @@ func (adm *admission) grantedBytes(r *quotaLimit) int64 {
 type freeSpaceCache struct {
 	mu       sync.Mutex
 	byPolicy map[string]spaceSample // by text of the policy; guarded by mu
+
+	oversized oversizedWrites
 }
 
 type spaceSample struct {
@@ -425,11 +427,12 @@ func (s *freeSpaceCache) reserve(ctx context.Context, fs *admission, n *node, gr
 		b := fs.writeback.budget
 		if left := m.freeAfter(b, 0) - (m.MinCopies - m.AllCopies); full == nil && (left >= 0 || m.exhausted.Load()) {
 			if left < MaxSpaceMargin && !m.askedAhead.Swap(true) {
-				_ = fs.o.MakeRoom(ctx, m.copies, 0, false)
+				_ = fs.o.MakeRoom(ctx, RoomRequest{Copies: m.copies, KeepHistory: s.oversized.of(n) != nil})
 			}
 			break
 		}
-		why := fs.o.MakeRoom(ctx, m.copies, withOverhead(b.unstored()+grow), full != nil)
+		tooLarge := s.checkAnnounced(ctx, fs, n)
+		why := fs.o.MakeRoom(ctx, RoomRequest{Copies: m.copies, Need: withOverhead(b.unstored() + grow), Urgent: full != nil, KeepHistory: tooLarge != nil})
 		var err error
 		if m, err = s.sample(ctx, fs, n, -1); err == nil && why != nil {
 			m.exhausted.Store(true)
@@ -451,7 +454,7 @@ func (s *freeSpaceCache) reserve(ctx context.Context, fs *admission, n *node, gr
 					return nil
 				}
 			}
-			return fsapi.Errorf(fsapi.NoSpace, "%w (%v)", full, why)
+			return cmp.Or(tooLarge, fsapi.Errorf(fsapi.NoSpace, "%w (%v)", full, why))
 		}
 	}
 	return full

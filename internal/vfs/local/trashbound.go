@@ -191,7 +191,10 @@ func (t *trashTrimmer) trimScope(s meta.TrashScope, restoring []undeletePlan) er
 	}
 	t.mu.Unlock()
 
-	ev := eviction{t: t, scope: s, quota: q, restoring: restoring}
+	ev := eviction{t: t, scope: s, quota: q, restoring: restoring, deletions: map[meta.DeletionID]*scopedDeletion{}}
+	for class := meta.TrashClass(0); class < meta.TrashClasses && err == nil; class++ {
+		err = ev.measure(class)
+	}
 	for class := meta.TrashClasses; class > 0 && err == nil; {
 		class--
 		err = ev.trimClass(class, &grown[class])
@@ -212,13 +215,29 @@ func (t *trashTrimmer) trimScope(s meta.TrashScope, restoring []undeletePlan) er
 	return err
 }
 
+// scopedEntry is an entry of a scope, with its deletion.
+type scopedEntry struct {
+	meta.ScopedTrashEntry
+	deletion meta.DeletionID
+	alone    bool
+}
+
 // forEachPage calls fn for pages of a class, oldest first, until it returns false. Bytes includes dirty data.
-func (t *trashTrimmer) forEachPage(s meta.TrashScope, class meta.TrashClass, fn func([]meta.ScopedTrashEntry) (more bool, err error)) error {
+func (ev *eviction) forEachPage(class meta.TrashClass, fn func([]scopedEntry) (more bool, err error)) error {
+	t := ev.t
 	var after *meta.ScopedTrashEntry
 	for !t.closed.Load() {
-		var page []meta.ScopedTrashEntry
-		err := t.view(t.ctx, func(tx *meta.Tx) (err error) {
-			page, err = s.Entries(tx, class, after, trashEntriesPerTx)
+		var page []scopedEntry
+		err := t.view(t.ctx, func(tx *meta.Tx) error {
+			list, err := ev.scope.Entries(tx, class, after, trashEntriesPerTx)
+			page = make([]scopedEntry, len(list))
+			for i := 0; i < len(list) && err == nil; i++ {
+				var in meta.TrashedInode
+				if !list[i].Gone {
+					in, err = ev.finder.Describe(tx, list[i].Ino)
+				}
+				page[i] = scopedEntry{list[i], in.Deletion, in.IsAlone()}
+			}
 			return err
 		})
 		if err != nil || len(page) == 0 {
@@ -229,7 +248,7 @@ func (t *trashTrimmer) forEachPage(s meta.TrashScope, class meta.TrashClass, fn 
 				page[i].Bytes = max(page[i].Bytes, a.Used)
 			}
 		}
-		after = &page[len(page)-1]
+		after = &page[len(page)-1].ScopedTrashEntry
 		if more, err := fn(page); err != nil || !more {
 			return err
 		}
@@ -237,20 +256,26 @@ func (t *trashTrimmer) forEachPage(s meta.TrashScope, class meta.TrashClass, fn 
 	return t.errClosed()
 }
 
-// measure returns the size of a class, and drops the entries that have left the trash from its index.
-func (t *trashTrimmer) measure(s meta.TrashScope, class meta.TrashClass) (size fsapi.Usage, err error) {
-	err = t.forEachPage(s, class, func(page []meta.ScopedTrashEntry) (more bool, err error) {
-		anyGone := false
-		for _, e := range page {
-			if anyGone = anyGone || e.Gone; !e.Gone {
-				size.Bytes += e.Bytes
-				size.Inodes++
+// measure finds the size and the deletions of a class, and drops the entries that have left the trash from its index.
+func (ev *eviction) measure(class meta.TrashClass) error {
+	return ev.forEachPage(class, func(page []scopedEntry) (more bool, err error) {
+		var gone []meta.ScopedTrashEntry
+		for i := range page {
+			e := &page[i]
+			if e.Gone {
+				gone = append(gone, e.ScopedTrashEntry)
+				continue
+			}
+			if addUsage(&ev.classes[class], e.Bytes, 1); !e.alone {
+				if ev.deletions[e.deletion] == nil {
+					ev.deletions[e.deletion] = &scopedDeletion{}
+				}
+				ev.deletions[e.deletion].add(e)
 			}
 		}
-		if anyGone {
-			err = t.updateShared(func(tx *meta.Tx) error { return s.DropGone(tx, page) })
+		if len(gone) > 0 {
+			err = ev.t.updateShared(func(tx *meta.Tx) error { return ev.scope.DropGone(tx, gone) })
 		}
 		return true, err
 	})
-	return size, err
 }

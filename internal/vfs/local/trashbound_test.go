@@ -230,6 +230,52 @@ func TestDeletionEvictsNoMoreThanItAdds(t *testing.T) {
 	})
 }
 
+// deleteTree makes a directory with files of one letter, and deletes it.
+func (r *evictRig) deleteTree(dir string, size int, names string) {
+	outer := r.dir
+	a, err := r.fs.Mknod(r.ctx, fsapi.Root, outer, dir, vfs.NewNode{Type: fsapi.TypeDirectory, Mode: 0o777})
+	r.ok(err)
+	r.dir = a.Ino
+	r.put(size, letters(names)...)
+	r.rm(letters(names)...)
+	r.dir = outer
+	time.Sleep(time.Microsecond)
+	r.ok(r.fs.Rmdir(r.ctx, quotaUser, outer, dir))
+	time.Sleep(time.Second)
+}
+
+func TestDeletedFolderIsEvictedWhole(t *testing.T) {
+	withEvictRig(t, "folders", func(r *evictRig) {
+		r.deleteTree("x", 2*tenth, "abc")
+		r.deleteTree("y", 2*tenth, "de")
+		r.deleteTree("z", 3*tenth, "f")
+		r.wantsTrash("d/x/a", "d/x/b", "d/x/c", "d/x", "d/y/d", "d/y/e", "d/y", "d/z/f", "d/z")
+		r.deleteTree("w", 4*tenth, "g")
+		r.wantsTrash("d/y/d", "d/y/e", "d/y", "d/z/f", "d/z", "d/w/g", "d/w")
+	})
+	withEvictRig(t, "the way to another person's file stays", func(r *evictRig) {
+		a, err := r.fs.Mknod(r.ctx, fsapi.Root, r.dir, "x", vfs.NewNode{Type: fsapi.TypeDirectory, Mode: 0o777})
+		r.ok(err)
+		r.churn(fsapi.Root, a.Ino, "theirs", 1)
+		time.Sleep(time.Second)
+		r.churn(quotaUser, a.Ino, "mine", 5*tenth)
+		r.ok(r.fs.Rmdir(r.ctx, quotaUser, r.dir, "x"))
+		time.Sleep(time.Second)
+		r.deleteTree("y", 6*tenth, "a")
+		r.deleteTree("z", 6*tenth, "b")
+		r.wantsTrash("d/x/theirs", "d/x", "d/y/a", "d/y", "d/z/b", "d/z")
+	})
+	withEvictRig(t, "folders do not grow the trash without end", func(r *evictRig) {
+		for i := range 30 {
+			r.deleteTree("x", tenth+i, "abc")
+		}
+		entries, _, err := r.fs.Trash(r.ctx, 0)
+		if r.ok(err); len(entries) > 5*4 || len(entries)%4 != 0 {
+			r.Errorf("the trash has %d entries, from folders of 4 that take 3/10 of the quota", len(entries))
+		}
+	})
+}
+
 // No order of sizes and classes makes the trash grow without end.
 func TestTrashStopsGrowing(t *testing.T) {
 	withEvictRig(t, "shrinking saves and deletions", func(r *evictRig) {

@@ -2,6 +2,7 @@ package local
 
 import (
 	"path"
+	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -10,13 +11,14 @@ import (
 
 // This file chooses what a scope of the trash loses when it exceeds its quota (see trashbound.go).
 //
+//   - A deletion goes whole, as far as the scope has it. It counts as one entry of the class that has most of it.
 //   - An entry goes only if the rest of its class and the higher classes fill the quota without it. So churn never
 //     pushes out a real deletion.
 //   - Deletions evict no more than they add, so lowering a quota takes nothing away.
 //   - The latest deletion of each class stays whole. The trash does not know which removals were one command. But
 //     those since the last change of any deleted file were all under the quota at once, so churn cannot inflate them.
 //
-// Each class can therefore reach the quota, and exceed it by one file, if the lower ones are filled after the higher.
+// Each class can therefore reach the quota, and exceed it by one deletion, if the lower ones are filled after the higher.
 
 // evictionLogInterval is the shortest time between two reports of a volume's evictions.
 const evictionLogInterval = time.Minute
@@ -60,51 +62,117 @@ type eviction struct {
 	quota     meta.Quota
 	restoring []undeletePlan
 
+	finder    meta.DeletionFinder
+	classes   [meta.TrashClasses]fsapi.Usage      // the size of each, until it is trimmed
+	deletions map[meta.DeletionID]*scopedDeletion // those with several inodes that have not been considered yet
+
 	size   fsapi.Usage // of the classes so far
 	credit fsapi.Usage // what deletions have added to those, and not evicted yet
 }
 
+// scopedDeletion is the part of a deletion that lies in one scope.
+type scopedDeletion struct {
+	inos    []fsapi.Ino
+	classes [meta.TrashClasses]fsapi.Usage
+	ended   time.Time
+}
+
+func (d *scopedDeletion) add(e *scopedEntry) {
+	d.inos, d.ended = append(d.inos, e.Ino), maxTime(d.ended, e.Deleted)
+	addUsage(&d.classes[e.Class], e.Bytes, 1)
+}
+
+// mainClass returns the class that takes most of a quota. One old file must not shield a tree of churn, nor one new file
+// expose a tree of photos.
+func (d *scopedDeletion) mainClass(q meta.Quota) (main meta.TrashClass) {
+	var most float64
+	for class, u := range d.classes {
+		var share float64
+		if q.Bytes > 0 {
+			share = float64(u.Bytes) / float64(q.Bytes)
+		}
+		if q.Inodes > 0 {
+			share += float64(u.Inodes) / float64(q.Inodes)
+		}
+		if u.Inodes > 0 && share >= most {
+			main, most = meta.TrashClass(class), share
+		}
+	}
+	return main
+}
+
+// takeDeletion returns the deletion that an entry stands for. It returns nil if another entry does.
+func (ev *eviction) takeDeletion(e *scopedEntry) *scopedDeletion {
+	if e.alone {
+		d := &scopedDeletion{}
+		d.add(e)
+		return d
+	}
+	d := ev.deletions[e.deletion]
+	if d == nil || d.mainClass(ev.quota) != e.Class {
+		return nil
+	}
+	delete(ev.deletions, e.deletion)
+	return d
+}
+
+func (ev *eviction) isOpen(ino fsapi.Ino) bool {
+	open, _ := ev.t.handles(ino)
+	return open
+}
+
 // trimClass evicts from a class, oldest first, and updates g.pending.
 func (ev *eviction) trimClass(class meta.TrashClass, g *trashGrowth) error {
-	own, err := ev.t.measure(ev.scope, class)
-	if err != nil {
-		return err
-	}
 	q, size, credit := ev.quota, &ev.size, &ev.credit
-	addUsage(size, own.Bytes, own.Inodes)
+	addUsage(size, ev.classes[class].Bytes, ev.classes[class].Inodes)
 	addUsage(credit, g.added.Bytes, g.added.Inodes)
 	var skipped fsapi.Usage
-	err = ev.t.forEachPage(ev.scope, class, func(page []meta.ScopedTrashEntry) (more bool, err error) {
+	var skips int
+	err := ev.forEachPage(class, func(page []scopedEntry) (more bool, err error) {
 		var inos []fsapi.Ino
 		var bytes int64
 		more = true
-		for _, e := range page {
+		for i := range page {
+			e := &page[i]
 			if e.Gone {
 				continue
 			}
 			var pending fsapi.Usage
-			if skipped.Inodes == 0 { // it was saved up for the oldest entry, and newer ones must not go in its place
+			if skips == 0 { // it was saved up for the oldest entry, and newer ones must not go in its place
 				pending = g.pending
 			}
 			// Held keeps a tree whole in which files changed during its deletion, as those with several names do.
 			manyBytes := q.Bytes > 0 && size.Bytes > max(q.Bytes, e.Held.Bytes) && credit.Bytes+pending.Bytes > 0
 			manyInodes := q.Inodes > 0 && size.Inodes > max(q.Inodes, e.Held.Inodes) && credit.Inodes+pending.Inodes > 0
-			if more = e.Deleted.Before(g.changed) && (manyInodes || manyBytes && skipped.Inodes < trashEntriesPerTx); !more {
+			if more = e.Deleted.Before(g.changed) && (manyInodes || manyBytes && skips < trashEntriesPerTx); !more {
 				break
 			}
-			if !manyInodes && e.Bytes == 0 { // a directory frees no bytes, and may be the way to newer entries
+			d := ev.takeDeletion(e)
+			if d == nil || !d.ended.Before(g.changed) {
 				continue
 			}
-			tooLarge := !manyInodes && e.Bytes > min(credit.Bytes+pending.Bytes, size.Bytes-q.Bytes)
-			if open, _ := ev.t.handles(e.Ino); tooLarge || open || isBeingRestored(ev.restoring, &TrashEntry{Deleted: e.Deleted}) {
-				addUsage(&skipped, e.Bytes, 1)
+			own := d.classes[class]
+			if !manyInodes && own.Bytes == 0 {
 				continue
 			}
-			inos, bytes = append(inos, e.Ino), bytes+e.Bytes
-			addUsage(size, -e.Bytes, -1)
-			paid := fsapi.Usage{Bytes: min(e.Bytes, pending.Bytes), Inodes: min(1, pending.Inodes)}
+			due := manyInodes && own.Inodes <= min(credit.Inodes+pending.Inodes, size.Inodes-q.Inodes) ||
+				manyBytes && own.Bytes > 0 && own.Bytes <= min(credit.Bytes+pending.Bytes, size.Bytes-q.Bytes)
+			if !due || slices.ContainsFunc(d.inos, ev.isOpen) || isBeingRestored(ev.restoring, &TrashEntry{Deleted: e.Deleted}) {
+				addUsage(&skipped, own.Bytes, own.Inodes)
+				skips++
+				continue
+			}
+			inos = append(inos, d.inos...)
+			for c, u := range d.classes {
+				if bytes += u.Bytes; meta.TrashClass(c) >= class {
+					addUsage(size, -u.Bytes, -u.Inodes)
+				} else {
+					addUsage(&ev.classes[c], -u.Bytes, -u.Inodes)
+				}
+			}
+			paid := fsapi.Usage{Bytes: min(own.Bytes, pending.Bytes), Inodes: min(own.Inodes, pending.Inodes)}
 			addUsage(&g.pending, -paid.Bytes, -paid.Inodes)
-			addUsage(credit, paid.Bytes-e.Bytes, paid.Inodes-1)
+			addUsage(credit, paid.Bytes-own.Bytes, paid.Inodes-own.Inodes)
 		}
 		return more, ev.purge(inos, bytes)
 	})
@@ -139,11 +207,30 @@ func (ev *eviction) purge(inos []fsapi.Ino, bytes int64) error {
 			return err
 		})
 	}
-	n, err := t.reclaimer.purgeInodes(t.ctx, inos)
+	list, err := t.reclaimer.describeTrashed(t.ctx, inos)
+	if err != nil {
+		return err
+	}
+	n, err := t.reclaimer.purgeFilesThenDirs(t.ctx, list, t.purgeEntries)
 	if n > 0 {
 		t.evicted[ev.scope] = evictionReport{r.dir, r.entries + n, r.bytes + bytes}
 	}
 	return err
+}
+
+// purgeEntries is reclaimer.purgeInodes for any number of entries.
+func (t *trashTrimmer) purgeEntries(entries []TrashEntry) (count int, _ error) {
+	for page := range slices.Chunk(entries, trashEntriesPerTx) {
+		inos := make([]fsapi.Ino, len(page))
+		for i := range page {
+			inos[i] = page[i].Ino
+		}
+		n, err := t.reclaimer.purgeInodes(t.ctx, inos)
+		if count += n; err != nil {
+			return count, err
+		}
+	}
+	return count, nil
 }
 
 // logEvictions reports the evictions since the last report, unless that was recent. REQUIRES trimMu.

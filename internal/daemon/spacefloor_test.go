@@ -1,0 +1,133 @@
+package daemon
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/policy"
+	"github.com/strakefs/strake/internal/door/httpdoor"
+	"github.com/strakefs/strake/internal/store/volumes"
+	"github.com/strakefs/strake/internal/vfs"
+	"github.com/strakefs/strake/internal/vfs/local"
+)
+
+// deleteFolder makes a folder with files of 1 MiB that are named by letters, and deletes it.
+func (s *smallStore) deleteFolder(dir, files string) {
+	build, remove := []vfs.Op{{Kind: vfs.OpMkdir, Path: dir}}, []vfs.Op{}
+	for _, name := range strings.Split(files, "") {
+		s.must(s.put(name, "", randomMiB(1)))
+		build = append(build, vfs.Op{Kind: vfs.OpRename, Path: name, To: dir + "/" + name})
+		remove = append(remove, vfs.Op{Kind: vfs.OpRemove, Path: dir + "/" + name})
+	}
+	for _, op := range append(append(build, remove...), vfs.Op{Kind: vfs.OpRemove, Path: dir}) {
+		_, err := s.vol.Batch(s.t.Context(), fsapi.Root, []vfs.Op{op})
+		s.must(err)
+	}
+}
+
+func TestSpaceOfNewestTrashIsKept(t *testing.T) {
+	s := openSmallStore(t, "copies=hot:1", true)
+	s.deleteFolder("older", "a")
+	s.deleteFolder("photos", "b")
+	s.must(s.put("failed copy", "", randomMiB(6)))
+	s.remove("failed copy")
+	for range 2 { // a save that replaces a file is newer, but no deletion
+		s.must(s.put("saved", "", randomMiB(1)))
+		s.must(s.vol.Rename(t.Context(), fsapi.Root, fsapi.RootIno, "saved", fsapi.RootIno, "document", 0))
+	}
+	s.wantRoom(14)
+	s.wantTrash("b", "photos")
+
+	if err := s.put("more", "", randomMiB(1)); !errors.Is(err, fsapi.NoSpace) || !strings.Contains(err.Error(), "strake trash empty") {
+		t.Errorf("a write to the full store: %v", err)
+	}
+	s.remove("more", "1")
+	_, err := s.vol.PurgeTrash(t.Context(), local.TrashPurge{})
+	s.must(err)
+	if n := s.fill(2, ""); n != 2 {
+		t.Errorf("%d MiB were written after the trash was emptied", n)
+	}
+}
+
+func TestSpaceIsGivenUpInWholeDeletions(t *testing.T) {
+	t.Run("drives", func(t *testing.T) {
+		s := openSmallStore(t, "copies=hot:1", true)
+		s.deleteFolder("old", "abcde")
+		s.deleteFolder("new", "fgh")
+		s.fill(8, "")
+		s.wantTrash("f", "g", "h", "new")
+	})
+	t.Run("selection", func(t *testing.T) {
+		s := openSmallStore(t, "copies=hot:1", true)
+		for i, name := range strings.Split("abcdefgh", "") {
+			s.must(s.put(name, "", randomMiB(1)))
+			s.must(s.vol.Unlink(t.Context(), &fsapi.Cred{Deletion: uint64(1 + i/5)}, fsapi.RootIno, name))
+		}
+		s.fill(8, "")
+		s.wantTrash("f", "g", "h")
+	})
+	t.Run("quota", func(t *testing.T) {
+		s := openSmallStore(t, "copies=cold:1", true)
+		s.must(s.vol.SetQuota(t.Context(), fsapi.Root, fsapi.RootIno, local.Quota{Bytes: 11 << 20}))
+		s.deleteFolder("old", "abcd")
+		s.deleteFolder("new", "e")
+		s.wantFree(10 + 1) // exactly 10
+		s.fill(7, "")
+		s.wantTrash("e", "new")
+		s.fill(3, "")
+		if err := s.put("more", "", randomMiB(1)); !errors.Is(err, fsapi.Quota) {
+			t.Errorf("writing into the floor: %v", err)
+		}
+		s.wantTrash("e", "new")
+	})
+}
+
+func TestSpaceIsNotGivenUpForUploadThatCannotFit(t *testing.T) {
+	s := openSmallStore(t, "copies=hot:1 compression=zstd-1", true)
+	s.must(s.put("deleted", "", randomMiB(8)))
+	s.remove("deleted")
+	upload := func(name string, data []byte) error {
+		f := s.create(name, "trash=off")
+		_, err := httpdoor.Receive(t.Context(), f, 0, bytes.NewReader(data), int64(len(data)))
+		return errors.Join(err, f.Sync(t.Context(), false), f.Close())
+	}
+	data := randomMiB(24)
+	if err := upload("random", data); !errors.Is(err, fsapi.NoSpace) {
+		t.Errorf("24 MiB were uploaded to a store of 16: %v", err)
+	}
+	s.wantTrash("deleted")
+	s.remove("random")
+
+	data = randomMiB(24)
+	for off := 0; off < len(data); off += 8 << 10 {
+		clear(data[off:][:4<<10])
+	}
+	s.must(upload("compressible", data))
+	s.wantTrash()
+}
+
+// Ransomware fills the store. The weekly snapshots hold little, and stay.
+func TestSpaceOfProtectedSnapshotsHasFloor(t *testing.T) {
+	s := openSmallStore(t, "copies=hot:1", true)
+	s.setPolicy(fsapi.RootIno, "copies=hot:1 trash=off")
+	sizes := map[int]int{-10: 1, -9: 6}
+	for day := -10; day < 0; day++ {
+		name := fmt.Sprint("day", day)
+		s.must(s.put(name, "", randomMiB(sizes[day])))
+		_, err := s.vol.CreateSnapshot(t.Context(), volumes.Admin, vfs.Snapshot{Name: policy.SlotName(time.Now().AddDate(0, 0, day).Truncate(time.Hour)), Auto: true})
+		s.must(err)
+		s.remove(name)
+	}
+	_, err := s.store.Volumes.SetSchedule(t.Context(), api.ScheduleSet{Daily: new(14), GivesWay: new(true), Protected: new(true)})
+	s.must(err)
+	s.wantRoom(15)
+	if list, err := s.vol.Snapshots(t.Context()); err != nil || list[0].ID != 1 || list[1].ID != 3 {
+		t.Errorf("only the second snapshot had to go: %+v, %v", list, err)
+	}
+}
