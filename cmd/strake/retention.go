@@ -97,7 +97,7 @@ func (t *retainedTree) add(g *globals, yes yesFlag, req api.RetentionSet) error 
 			if _, err = postConfirmed(g, yes, apiv1.SetRetention, req); err == nil {
 				t.Files++
 			} else if errors.Is(err, fsapi.Immutable) || errors.Is(err, fsapi.NotPermitted) || errors.Is(err, fsapi.NotExist) {
-				inert.Fprintf(onTerminal(os.Stderr), "strake: %s: %v\n", req.Path, err)
+				inert.Fprintf(onTerminal(os.Stderr), "strake: %v\n", err)
 				t.Failed, err = t.Failed+1, nil
 			}
 		}
