@@ -15,6 +15,7 @@ import (
 	"github.com/strakefs/strake/internal/store/volumes"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
+	"github.com/strakefs/strake/test/harness"
 )
 
 // deleteFolder makes a folder with files of 1 MiB that are named by letters, and deletes it.
@@ -41,6 +42,12 @@ func TestSpaceOfNewestTrashIsKept(t *testing.T) {
 		s.must(s.put("saved", "", randomMiB(1)))
 		s.must(s.vol.Rename(t.Context(), fsapi.Root, fsapi.RootIno, "saved", fsapi.RootIno, "document", 0))
 	}
+	harness.Eventually(t, "the photos count as used, beside the document", func() error {
+		if st := s.wantFree(14); st.Used != 2<<20 {
+			return fmt.Errorf("%d bytes are used", st.Used)
+		}
+		return nil
+	})
 	s.wantRoom(14)
 	s.wantTrash("b", "photos")
 

@@ -151,6 +151,7 @@ type spaceCounter struct {
 	mu    sync.Mutex                    // guards the rest
 	sum   upkeep.DriveBytes             // never changed, only replaced
 	trash map[fsapi.VolumeID]trashCount // nil before the first census
+	floor map[fsapi.VolumeID]int64      // the bytes in the floor of the store
 	seq   kv.Seq                        // before the last recount
 	took  time.Duration                 // of the last recount
 	next  time.Time                     // earliest start of the next
@@ -190,7 +191,8 @@ type trashCount struct {
 	floor, maxFloor int64
 }
 
-// trashOf returns the bytes of a volume's trash that give way to its quota. Deletions since the census fill the floor first.
+// trashOf returns the bytes of a volume's trash beyond the floor: that of its quota, if it has one. Deletions since the census
+// fill that first.
 func (c *spaceCounter) trashOf(vol fsapi.VolumeID) int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -199,6 +201,9 @@ func (c *spaceCounter) trashOf(vol fsapi.VolumeID) int64 {
 	}
 	t := c.trash[vol]
 	added := c.s.o.Meta.Trackers().Volume(vol).TrashBytes.Load() - t.tracked
+	if t.maxFloor == 0 {
+		return max(t.bytes+added-c.floor[vol], 0)
+	}
 	return max(t.bytes+added-min(t.floor+max(added, 0), t.maxFloor), 0)
 }
 
@@ -217,7 +222,7 @@ func (c *spaceCounter) countVolume(ctx context.Context, n *census, v *Volume, sp
 		return t, err
 	}
 	floor, err := c.s.measureFloor(ctx, []*Volume{v}, quotaScale(q.Bytes))
-	t.floor = floor.bytes
+	t.floor = floor.total()
 	return t, err
 }
 
@@ -294,7 +299,9 @@ func (c *spaceCounter) update(ctx context.Context) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.sum = sum
+	if c.sum = sum; c.census != nil && c.census.floor != nil {
+		c.floor = maps.Clone(c.census.floor.bytes)
+	}
 	return err
 }
 

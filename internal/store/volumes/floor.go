@@ -75,7 +75,7 @@ type trashFloor struct {
 	cutoff  map[bool]time.Time   // by Replaced; single files that were deleted later are in it, unless decided has them
 	decided map[deletionKey]bool // the other deletions in the floor, and the single files that are too large
 	room    float64              // the share that is left
-	bytes   int64
+	bytes   map[fsapi.VolumeID]int64
 }
 
 // floorCandidate is a deletion, or a run of small single files.
@@ -94,7 +94,7 @@ const maxRunShare = 1.0 / 1024
 
 // measureFloor reads the trash of some volumes from its newest entry, until the floor is full.
 func (s *Space) measureFloor(ctx context.Context, vols []*Volume, scale floorScale) (*trashFloor, error) {
-	f := &trashFloor{scale: scale, at: s.o.Clock.Now(), cutoff: map[bool]time.Time{}, decided: map[deletionKey]bool{}, room: 1}
+	f := &trashFloor{scale: scale, at: s.o.Clock.Now(), cutoff: map[bool]time.Time{}, decided: map[deletionKey]bool{}, room: 1, bytes: map[fsapi.VolumeID]int64{}}
 	var list []*floorCandidate
 	runs := map[bool]*floorCandidate{} // by replaced
 	var sum float64                    // of the deletions that are not too large
@@ -107,7 +107,7 @@ func (s *Space) measureFloor(ctx context.Context, vols []*Volume, scale floorSca
 		share, err := scale(ctx, t.Copies, t.Used)
 		key := deletionKey{vol, t.Deletion}
 		c, run := byKey[key], runs[t.Replaced]
-		if t.IsAlone() && run != nil && run.share+share <= maxRunShare {
+		if t.IsAlone() && run != nil && run.key.vol == vol && run.share+share <= maxRunShare {
 			c = run
 		} else if c == nil {
 			c = &floorCandidate{key: key, alone: t.IsAlone(), replaced: t.Replaced, early: sum <= 1, newest: t.Deleted}
@@ -143,7 +143,8 @@ func (f *trashFloor) admit(list []*floorCandidate, replaced bool) {
 			f.cutoff[replaced], f.room = c.newest, 0
 			return
 		default:
-			if f.room, f.bytes = f.room-c.share, f.bytes+c.bytes; !c.alone {
+			f.bytes[c.key.vol] += c.bytes
+			if f.room -= c.share; !c.alone {
 				f.decided[c.key] = true
 			}
 		}
@@ -210,7 +211,18 @@ func (f *trashFloor) has(ctx context.Context, c *trashCursor, estimate bool) (bo
 		return false, err
 	}
 	f.room -= share
+	f.bytes[c.Volume] += t.Used
 	return true, err
+}
+
+// total returns the bytes in the floor, which may be nil.
+func (f *trashFloor) total() (sum int64) {
+	if f != nil {
+		for _, n := range f.bytes {
+			sum += n
+		}
+	}
+	return sum
 }
 
 // floorCache spares a large trash a measurement for each shortage. Not for concurrent use.

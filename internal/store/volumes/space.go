@@ -303,8 +303,8 @@ func (s *Space) round(ctx context.Context, r local.RoomRequest) error {
 // exhausted returns errExhausted, and mentions the floor and the quarantine if they take space. REQUIRES s.freeing.
 func (s *Space) exhausted(ctx context.Context) error {
 	err := errExhausted
-	if f := s.floor.last; f != nil && f.bytes > 0 {
-		err = fsapi.Errorf(fsapi.NoSpace, "%w. The newest deleted files keep up to %s: 'strake trash empty' frees that", err, units.FormatSize(f.bytes))
+	if kept := s.floor.last.total(); kept > 0 {
+		err = fsapi.Errorf(fsapi.NoSpace, "%w. The newest deleted files keep up to %s: 'strake trash empty' frees that", err, units.FormatSize(kept))
 	}
 	if use, _ := s.o.Upkeep.QuarantineUse(ctx); use.Advice() != "" {
 		err = fsapi.Errorf(fsapi.NoSpace, "%w. %s", err, use.Advice())

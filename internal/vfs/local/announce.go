@@ -25,7 +25,8 @@ type oversizedWrites struct {
 type oversizedWrite struct {
 	f           *file
 	off, length int64
-	offered     int64 // bytes, before the first write
+	// The bytes that were free before the first write, with and without those that could be given up.
+	offered, unused int64
 }
 
 func (w *oversizedWrite) hasLapsed() bool { return w.f.checkUsable(vfs.OpenWrite) != nil }
@@ -39,7 +40,7 @@ func (s *freeSpaceCache) announce(ctx context.Context, adm *admission, f *file, 
 	b := adm.writeback.budget
 	if m, err := s.sample(ctx, adm, f.n, spaceSampleTTL); err == nil && m.freeAfter(b, length) < 0 { // the writes report an error
 		if free, _, err := s.offer(ctx, adm, f.n); err == nil && length > free.MinCopies-b.unstored() {
-			w = &oversizedWrite{f, off, length, free.MinCopies - b.unstored()}
+			w = &oversizedWrite{f, off, length, free.MinCopies - b.unstored(), m.MinCopies - b.unstored()}
 		}
 	}
 	o := &s.oversized
@@ -72,16 +73,18 @@ func (s *freeSpaceCache) checkAnnounced(ctx context.Context, adm *admission, n *
 	if w == nil {
 		return nil
 	}
-	_ = adm.writeback.flushNode(n)   // fsync reports a failure to the writer
-	_, _ = s.sample(ctx, adm, n, -1) // offer meets the same error
+	_ = adm.writeback.flushNode(n) // fsync reports a failure to the writer
+	m, failed := s.sample(ctx, adm, n, -1)
 	free, _, err := s.offer(ctx, adm, n)
 	written, ratio := min(max(n.attr().Size-w.off, 0), w.length), 1.0
 	if written > 0 {
-		ratio = min(float64(w.offered-free.MinCopies)/float64(written), 1)
+		// The first figure is too low if the trash was not counted yet, and the second once garbage has been freed.
+		taken := max(w.offered-free.MinCopies, w.unused-m.MinCopies)
+		ratio = min(float64(taken)/float64(written), 1)
 	}
-	if err != nil || float64(w.length-written)*ratio <= float64(free.MinCopies) {
+	if err != nil || failed != nil || float64(w.length-written)*ratio <= float64(free.MinCopies) {
 		return nil
 	}
 	return fsapi.Errorf(fsapi.NoSpace, "%s do not fit, because the store has room for only %s: delete something, or add a drive",
-		units.FormatSize(w.length), units.FormatSize(max(w.offered, 0)))
+		units.FormatSize(w.length), units.FormatSize(max(w.offered, free.MinCopies)))
 }

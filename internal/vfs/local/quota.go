@@ -199,7 +199,11 @@ func (adm *admission) chargeQuota(ctx context.Context, r *quotaLimit, n *node, o
 			} else if ok {
 				continue
 			}
-			return fsapi.Errorf(fsapi.Quota, "directory %d holds %d of %d bytes, and %d more do not fit: delete something, or raise its quota", r.ino, r.limit-r.headroom, r.limit, grow)
+			advice := "delete something"
+			if r.ino == fsapi.RootIno { // only this quota counts the trash
+				advice += " and empty the trash"
+			}
+			return fsapi.Errorf(fsapi.Quota, "directory %d holds %d of %d bytes, and %d more do not fit: %s, or raise its quota", r.ino, r.limit-r.headroom, r.limit, grow, advice)
 		}
 		if err := adm.measureHeadroom(ctx, r); err != nil {
 			return err
