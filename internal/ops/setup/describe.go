@@ -46,7 +46,8 @@ func (p plan) describe(copies policy.Copies) api.Proposal {
 	out.Survives, bucket = p.survives(copies)
 	out.Survived, out.NotSurvived = survival.Sentences(out.Survives, bucket)
 	if !bucket && len(copies) > 1 && copies[len(copies)-2].Evictable { // until then, every file has another copy
-		out.NotSurvived = strings.TrimSuffix(out.NotSurvived, ".") + " once " + joinAnd(p.on(copies[len(copies)-2].Tier).names()) + " has filled up."
+		cache := strings.Join(p.on(copies[len(copies)-2].Tier).names(), " or ")
+		out.NotSurvived = strings.TrimSuffix(out.NotSurvived, ".") + " once " + cache + " has filled up."
 	}
 	out.SurvivesText = strings.TrimSpace(out.Survived + " " + out.NotSurvived)
 	return out

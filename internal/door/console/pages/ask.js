@@ -86,7 +86,10 @@ let toasts
 export function toast(text, bad, undo) {
   toasts ||= document.body.appendChild(h('div.toasts', { 'aria-live': 'polite' }))
   const one = h('div.toast' + (bad ? '.bad' : ''), h('span', text))
-  if (undo) one.append(undoButton(undo, () => one.remove()))
+  if (undo) {
+    document.querySelector('.toast:has(.undo)')?.remove() // they would pile up over the list
+    one.append(undoButton(undo, () => one.remove()))
+  }
   toasts.append(one)
   const expire = () => (one.matches(':has(.undo:is(:hover, :focus))') ? setTimeout(expire, 1000) : one.remove())
   setTimeout(expire, Math.max(undo ? undoFor : bad ? 12000 : 4000, 80 * text.length))
@@ -102,8 +105,8 @@ export function undoButton(undo, close) {
   return h('button.undo', { onclick }, 'Undo')
 }
 
-// undoLast presses the newest Undo that is still offered.
-export const undoLast = () => [...document.querySelectorAll('.toast .undo')].at(-1)?.dispatchEvent(new Event('click'))
+// undoLast presses Undo, if that is still offered.
+export const undoLast = () => document.querySelector('.toast .undo')?.dispatchEvent(new Event('click'))
 
 // attempt runs what a button does, and tells its error.
 /** @param {Action} fn */
