@@ -126,7 +126,7 @@ type trashRestoreCmd struct {
 	Volume    string        `help:"Volume." short:"V"`
 	OlderThan time.Duration `help:"Choose what was deleted longer ago than this."`
 	All       bool          `help:"For a directory, also restore the files that were deleted from it at earlier times." short:"a"`
-	ID        []string      `help:"Restore this selection from 'strake trash list', instead of a path." placeholder:"ID"`
+	ID        []string      `help:"Restore this selection from 'strake trash list'." placeholder:"ID"`
 	KeepBoth  bool          `help:"If the path is taken, restore beside it, as 'letter (restored).txt'."`
 }
 
