@@ -276,7 +276,7 @@ func (fs *FS) retryWrite(ctx context.Context, c *fsapi.Cred, n *node, g *version
 	for err == nil {
 		switch err = fs.awaitStorage(ctx, writeCall, try); {
 		case errors.Is(err, errUnsavedVersion):
-			err = g.preserve(ctx, fs, c, n)
+			err = g.preserve(ctx, fs, c, n, errors.Is(err, errEmptiesVersion))
 		case errors.Is(err, errOtherSession):
 			err = fs.syncOtherSession(ctx, n, c.Call.Session)
 		case errors.Is(err, errStaged):
@@ -382,6 +382,9 @@ func (f *file) Truncate(ctx context.Context, size int64) error {
 func (f *file) truncateAs(ctx context.Context, c *fsapi.Cred, size int64) error {
 	if err := f.checkUsable(vfs.OpenWrite); err != nil {
 		return err
+	}
+	if size == 0 {
+		f.n.midSave.Store(false) // a new save begins (versionsave.go)
 	}
 	return f.fs.truncate(ctx, c, f.n, &f.version, size, true)
 }

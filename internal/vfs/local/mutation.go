@@ -30,6 +30,7 @@ type mutation struct {
 	foundQuota    bool   // set underQuota for the next attempt
 	dryRun        bool   // roll back instead of committing
 	submitted     bool   // the last run of the transaction went on to commit, so an error leaves its outcome open
+	dropsSave     bool   // a mount's rename leaves no version of its own save at the old key
 	putBytes      int64  // the data that the mutation adds
 	afterInstall  func() // if set, called after the caches are updated, with the locks held
 

@@ -45,7 +45,7 @@ func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from
 	if m.prepareMove(d, n, t); flags&vfs.RenameExchange != 0 {
 		m.prepareMove(t, victim, d)
 	}
-	return m.run(func(x *txOp) error {
+	apply := func(x *txOp) error {
 		x.tx.SetTime(c.Call.Preset.At)
 		source, in, err := x.lookupExisting(fromDir, from)
 		if err != nil {
@@ -56,7 +56,13 @@ func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from
 			return err
 		}
 		return x.rename(source, from, in, target, to, flags)
-	})
+	}
+	err = m.run(apply)
+	if c.Door.Role == fsapi.RoleMount && !m.submitted && (isOutOfSpace(err) || fsapi.KindOf(err) == fsapi.CrossDevice) && n != nil && !n.isDir() {
+		m.dropsSave = true // its clone may be what does not fit, and the content lives on under the new name
+		err = m.run(apply)
+	}
+	return err
 }
 
 // prepareMove is the part of a rename that runs without locks. If the drives of the target's policy are full, it flushes

@@ -64,8 +64,20 @@ func isRewrittenConstantly(copies []TrashEntry, now time.Time) bool {
 	return len(copies) >= maxRewrites && now.Sub(copies[len(copies)-1].Deleted).Abs() < rewriteInterval
 }
 
-// keepTruncated puts the stored content of a file into the trash, as far as its policy and the bounds allow.
+// keepTruncated is trashTruncated, except where the content becomes an S3 version.
 func keepTruncated(x *txOp, in *meta.Inode) error {
+	if in.Nlink == 0 {
+		return nil
+	}
+	z, err := x.versions.zoneAt(primaryName(in))
+	if err != nil || z.hasKeys() && !z.bucket.suspended() {
+		return err
+	}
+	return trashTruncated(x, in)
+}
+
+// trashTruncated puts the stored content of a file into the trash, as far as its policy and the bounds allow.
+func trashTruncated(x *txOp, in *meta.Inode) error {
 	if in.Used == 0 || in.Nlink == 0 || in.Ino == x.purgedIno {
 		return nil
 	}
@@ -77,11 +89,9 @@ func keepTruncated(x *txOp, in *meta.Inode) error {
 	if err != nil {
 		return err
 	}
-	z, errZone := x.versions.zoneOf(dir)
 	upload, errUpload := x.isUpload(dir, in.Name, in)
 	copies, err := meta.TruncatedCopies(x.tx, in.Ino)
-	z = z.child(in.Name)
-	if err = cmp.Or(errZone, errUpload, err); err != nil || upload || z.hasKeys() && !z.bucket.suspended() || isRewrittenConstantly(copies, x.tx.Now()) {
+	if err = cmp.Or(errUpload, err); err != nil || upload || isRewrittenConstantly(copies, x.tx.Now()) {
 		return err
 	}
 	err = cloneToTrash(x, in, true)

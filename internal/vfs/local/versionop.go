@@ -473,7 +473,7 @@ func (v *versionTx) renameFrom(source objectKey, dir *meta.Inode, name string, i
 	}
 	saved := false
 	version, err := source.isVersion(v.txOp.tx, in, v.role)
-	if err == nil && !version {
+	if err == nil && !version && !v.txOp.m.dropsSave {
 		saved, err = v.isSavedVersion(source, in, true)
 	}
 	if err == nil && (version || saved) {

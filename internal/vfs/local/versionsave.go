@@ -19,6 +19,8 @@ import (
 const (
 	// temporaryFor is how long after its last change a file without history counts as a program's temporary file.
 	temporaryFor = time.Minute
+	// maxTemporaryAge keeps a chmod, or the removal of another link, from making an old file count as one.
+	maxTemporaryAge = 24 * time.Hour
 
 	// A key that has got burstSaves versions within burstPeriod keeps one save per throttledInterval. Otherwise a log
 	// that is opened for each line would be kept once for each line.
@@ -49,7 +51,7 @@ func (v *versionTx) isSavedVersion(k objectKey, in *meta.Inode, leaves bool) (bo
 	}
 	isRecent := func(t time.Time, d time.Duration) bool { return v.txOp.tx.Now().Sub(t).Abs() < d }
 	if history == nil {
-		return !leaves || !isRecent(a.Ctime, temporaryFor), nil
+		return !leaves || !isRecent(a.Ctime, temporaryFor) || !isRecent(a.Btime, maxTemporaryAge), nil
 	}
 	recent, within := 0, throttledInterval
 	err = v.forEachEntry(history, "", func(e *fsapi.Dirent) (bool, error) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"sync/atomic"
 
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -47,6 +48,9 @@ func checkNotHistory(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) error 
 // errUnsavedVersion reports that a writer must release node.io and call versionGuard.preserve.
 var errUnsavedVersion = errors.New("the current version of the file must be preserved first")
 
+// errEmptiesVersion is errUnsavedVersion for a truncation to zero.
+var errEmptiesVersion = fmt.Errorf("%w, because it is about to be emptied", errUnsavedVersion)
+
 // versionGuard enforces V1 and V2 for a handle, or a call without one, that changes a file's content in place. All its
 // writes form one version, until another caller makes a new version in the same inode. A mount spreads one save over
 // several handles and calls, so its state is node.midSave. The zero value has preserved nothing. Safe for concurrent use.
@@ -70,7 +74,11 @@ func (g *versionGuard) checkTruncate(ctx context.Context, fs *FS, c *fsapi.Cred,
 	if size > 0 {
 		return g.check(ctx, fs, c, n)
 	}
-	return g.checkVersion(ctx, fs, c, n)
+	err := g.checkVersion(ctx, fs, c, n)
+	if errors.Is(err, errUnsavedVersion) {
+		return errEmptiesVersion
+	}
+	return err
 }
 
 func (g *versionGuard) checkVersion(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) error {
@@ -82,7 +90,8 @@ func (g *versionGuard) checkVersion(ctx context.Context, fs *FS, c *fsapi.Cred, 
 	if err != nil || z.inHistory {
 		return cmp.Or(err, errHistoryReadOnly())
 	}
-	midSave := role == fsapi.RoleMount && (g.hasBegun(c, n) || c.Call.Write.IsReplay())
+	// A replay is no exception: the failover may also have lost the transaction that preserved the previous save.
+	midSave := role == fsapi.RoleMount && g.hasBegun(c, n)
 	if needs, err := fs.inherited.needsNewVersion(ctx, z, n, role, midSave); err != nil || needs {
 		return cmp.Or(err, errUnsavedVersion)
 	}
@@ -103,20 +112,31 @@ func (g *versionGuard) markPreserved(c *fsapi.Cred, n *node, seq uint64) {
 	n.midSave.Store(c.Door.Role == fsapi.RoleMount)
 }
 
-// preserve saves the current version of n in history, and begins a new one. The caller must hold no lock.
-func (g *versionGuard) preserve(ctx context.Context, fs *FS, c *fsapi.Cred, n *node) error {
+// preserve saves the current version of n in history, and begins a new one. empties means that n is about to be
+// truncated to zero, so that a save which history cannot take goes to the trash. The caller must hold no lock.
+func (g *versionGuard) preserve(ctx context.Context, fs *FS, c *fsapi.Cred, n *node, empties bool) error {
 	cred := *c
 	cred.Call = fsapi.Call{Session: c.Call.Session, Write: c.Call.Write} // the caller's own call must not be recorded as executed yet
 	var seq uint64
 	begin := func(saves savePolicy) error {
 		return fs.mutateInode(ctx, &cred, n, func(x *txOp, in *meta.Inode) error {
 			seq = n.versionSeq.Load()
+			if saves == overwriteSave && empties {
+				x.requestQuiesce(in)
+				if err := trashTruncated(x, in); err != nil {
+					return err
+				}
+			}
 			return x.versions.beginVersion(primaryName(in), in, saves)
 		})
 	}
 	err := begin(preserveSave)
 	if c.Door.Role == fsapi.RoleMount && (isOutOfSpace(err) || fsapi.KindOf(err) == fsapi.FileTooBig) {
 		err = begin(overwriteSave) // a database or a disk image must stay writable
+		if empties && isOutOfSpace(err) {
+			empties = false // the trash has no room either
+			err = begin(overwriteSave)
+		}
 	}
 	if err == nil {
 		g.markPreserved(c, n, seq)
