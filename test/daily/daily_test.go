@@ -70,6 +70,8 @@ var actions = []action{
 	{"delete", append(linked("d"), "f"), []step{{remove, "f", ""}, {remove, "d/a", ""}}},
 	{"delete a folder", folder("d"), []step{{removeTree, "d", ""}}},
 	{"restore a file", []string{"private!"}, []step{{remove, "private", ""}, {restore, "private", ""}}},
+	{"restore a hard link", linked("d"), []step{{remove, "d/b", ""}, {restore, "d/b", ""}}},
+	{"restore a folder with hard links", linked("d"), []step{{removeTree, "d", ""}, {restore, "d", ""}}},
 	{"restore a folder", folder("d"), []step{{removeTree, "d", ""}, {restore, "d", ""}}},
 }
 
