@@ -229,6 +229,7 @@ func (p *put) symlink(ctx context.Context, name, dst string, fi os.FileInfo) err
 func (p *put) file(ctx context.Context, f io.Reader, fi os.FileInfo, to string) error {
 	var u client.Upload
 	if fi != nil {
+		u.Size = fi.Size()
 		// The usual mode says nothing about the file, and would mask the entries of a default ACL.
 		if mode := uint32(transfer.Perm(fi)); mode != 0o644 {
 			u.Mode = &mode
