@@ -7,8 +7,7 @@ var (
 	ReadFile = HTTP[VolumeQuery, api.Empty]{get("/v1/files/{path...}", "Read a file, or parts of it. HEAD likewise.")}
 	PutFile  = HTTP[PutQuery, api.Meta]{put("/v1/files/{path...}",
 		"Write a file whole; it is replaced at once when all of the body has arrived and is durable. Missing directories are "+
-			"made. With Content-Range only that part of it, which must begin where the file has bytes or ends. The last part "+
-			"needs If-Match, unless earlier parts came in this way. Strake-Mtime is the "+
+			"made. With Content-Range only that part of it, which must begin where the file has bytes or ends. Strake-Mtime is the "+
 			"time of its last change in RFC 3339, or as SECONDS.NANOSECONDS since 1970 (nine digits after the point).")}
 	PatchFile = HTTP[PatchQuery, api.Meta]{patch("/v1/files/{path...}",
 		"Write the body into an existing file, which then may have gaps. With a condition, all of the body is written or nothing.")}
