@@ -28,5 +28,6 @@
 // v12.1 is commit e51748e6 (0.16.0), and holds only its interface. v13 has the format and the interface of 29713188 (0.17.0).
 // v16.1 is commit 1937b133 (0.24.0), and holds only its interface. v16.2 holds that of commit f025fedf (0.25.0).
 // v16.3 holds that of 0.26.0, with a mount's spool and a server's intent log, which the tests of their packages replay.
-// v16.4 holds the interface of 0.27.0, v16.5 that of 0.28.0, v16.6 that of 0.29.0, and v16.7 that of 0.30.0.
+// v16.4 holds the interface of 0.27.0, v16.5 that of 0.28.0, v16.6 that of 0.29.0, v16.7 that of 0.30.0,
+// and v16.8 that of 0.31.0.
 package released

@@ -243,7 +243,7 @@ type TLS struct {
 // Users is [users].
 type Users struct {
 	Audit string `toml:"audit" doc:"Which HTTP requests are recorded in audit.log in the data directory: changes (and refused requests), all, or off."`
-	Umask string `toml:"umask" doc:"Umask, in octal, for files and directories that S3, WebDAV and REST create without an explicit mode. '077' hides them from other users of a mount."`
+	Umask string `toml:"umask" doc:"Umask, in octal, for files and directories that S3, WebDAV, REST and 'strake samba' create without an explicit mode or a default ACL. '077' hides them from other users of a mount."`
 }
 
 // NBD is [nbd].
@@ -398,7 +398,7 @@ type GC struct {
 	Interval    time.Duration `toml:"interval" doc:"Time between two garbage collections."`
 	DefragAfter time.Duration `toml:"defrag_after" doc:"How long a fragmented part of a file must be unchanged before Strake rewrites it. 0: only with 'strake job start defrag'."`
 
-	TrashGivesWay bool `toml:"trash_gives_way" doc:"Count the trash as free space, and delete its oldest files early when a write needs their space. false: such a write fails."`
+	TrashGivesWay bool `toml:"trash_gives_way" doc:"Count the trash beyond its floor as free space, and delete its oldest deletions early when a write needs their space. false: such a write fails."`
 }
 
 // Scrub is [scrub].
