@@ -70,6 +70,8 @@ type trashFloor struct {
 	scale floorScale
 	at    time.Time
 	took  time.Duration
+	// newest is the last deletion that was measured in each volume. It is later than at if the clock has been set back.
+	newest map[fsapi.VolumeID]time.Time
 
 	oldest  time.Time            // no older inode is in the floor
 	cutoff  map[bool]time.Time   // by Replaced; single files that were deleted later are in it, unless decided has them
@@ -95,6 +97,7 @@ const maxRunShare = 1.0 / 1024
 // measureFloor reads the trash of some volumes from its newest entry, until the floor is full.
 func (s *Space) measureFloor(ctx context.Context, vols []*Volume, scale floorScale) (*trashFloor, error) {
 	f := &trashFloor{scale: scale, at: s.o.Clock.Now(), cutoff: map[bool]time.Time{}, decided: map[deletionKey]bool{}, room: 1, bytes: map[fsapi.VolumeID]int64{}}
+	f.newest = map[fsapi.VolumeID]time.Time{}
 	var list []*floorCandidate
 	runs := map[bool]*floorCandidate{} // by replaced
 	var sum float64                    // of the deletions that are not too large
@@ -103,6 +106,9 @@ func (s *Space) measureFloor(ctx context.Context, vols []*Volume, scale floorSca
 	err := s.eachNewest(ctx, vols, func(vol fsapi.VolumeID, t *meta.TrashedInode) (bool, error) {
 		if sum > 1 && (until.IsZero() || t.Deleted.Before(until)) {
 			return false, nil
+		}
+		if _, ok := f.newest[vol]; !ok {
+			f.newest[vol] = t.Deleted
 		}
 		share, err := scale(ctx, t.Copies, t.Used)
 		key := deletionKey{vol, t.Deletion}
@@ -200,7 +206,7 @@ func (f *trashFloor) has(ctx context.Context, c *trashCursor, estimate bool) (bo
 	if in, ok := f.decided[deletionKey{c.Volume, t.Deletion}]; ok {
 		return in, nil
 	}
-	if !t.Ended.After(f.at) {
+	if !t.Ended.After(f.at) || !t.Ended.After(f.newest[c.Volume]) {
 		return t.IsAlone() && t.Deleted.After(f.cutoff[t.Replaced]), nil
 	}
 	if !estimate {
