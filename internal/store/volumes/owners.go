@@ -165,12 +165,17 @@ func (r *ownerRepair) tree(ctx context.Context, fs vfs.FS, top fsapi.Dirent) err
 		if a.Uid != 0 || needsRoot(a) || slices.ContainsFunc(r.closed, func(c fsapi.Attr) bool { return c.Ino == a.Ino }) {
 			return nil
 		}
+		if a.Type == fsapi.TypeRegular { // a new owner would take a program's capabilities away
+			if _, err := fs.Getxattr(ctx, Admin, a.Ino, vfs.CapabilityXattr); !errors.Is(err, fsapi.NoAttr) {
+				return ignoreGone(err)
+			}
+		}
 		set := vfs.SetAttr{Uid: &r.user.Uid}
 		if a.Gid == 0 {
 			set.Gid = &r.user.Gid
 		}
 		switch _, err := fs.Setattr(ctx, Admin, a.Ino, set); fsapi.KindOf(err) {
-		case fsapi.NotPermitted, fsapi.ReadOnly, fsapi.Quota: // such as a retained file
+		case fsapi.Immutable, fsapi.NotPermitted, fsapi.ReadOnly, fsapi.Quota: // such as a retained file or an old version
 			return nil
 		default:
 			if err == nil {
