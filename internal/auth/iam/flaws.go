@@ -13,7 +13,7 @@ import (
 
 // Flaw is a part of a valid policy that does not do what it appears to.
 type Flaw struct {
-	// DeadDeny means that a Deny, or one of its actions or resources, can never match. New policies must have none.
+	// DeadDeny means that a Deny, or one of its actions or resources, can never match.
 	DeadDeny bool
 	Text     string // names the statement, the cause and the remedy
 }
@@ -27,6 +27,8 @@ func (d *Document) Flaws() (list []Flaw) {
 		s := &d.statements[i]
 		if why := s.whyDead(); why != "" && s.allow {
 			list = append(list, Flaw{Text: fmt.Sprintf("the Allow in statement %d has a part that can never match: %s", i+1, why)})
+		} else if why != "" && s.hasLivePart() {
+			list = append(list, Flaw{DeadDeny: true, Text: fmt.Sprintf("the Deny in statement %d has a part that can never match: %s", i+1, why)})
 		} else if why != "" {
 			list = append(list, Flaw{DeadDeny: true, Text: fmt.Sprintf(deadDenyFormat, i+1, why)})
 		} else if doubt := s.doubt(); doubt != "" {
@@ -44,7 +46,7 @@ func (d *Document) CheckDenials(stored *Document) error {
 		if s.allow {
 			continue
 		}
-		if why := s.whyDead(); why != "" && !stored.has(s) {
+		if why := s.whyDead(); why != "" && !s.hasLivePart() && !stored.has(s) {
 			return fsapi.Errorf(fsapi.Invalid, deadDenyFormat, i+1, why)
 		}
 	}
@@ -91,6 +93,22 @@ func (s *statement) whyDead() string {
 	return ""
 }
 
+// hasLivePart reports whether a Deny can match without its dead actions and resources.
+func (s *statement) hasLivePart() bool {
+	live := *s
+	if !s.actions.not {
+		live.actions.list = slices.DeleteFunc(slices.Clone(s.actions.list), func(p string) bool { return !coversAction(p) })
+	}
+	if !s.resources.not {
+		live.resources.list = slices.DeleteFunc(slices.Clone(s.resources.list), func(p string) bool { return deadResource(p) != "" })
+	}
+	return len(live.actions.list) > 0 && len(live.resources.list) > 0 && live.whyDead() == ""
+}
+
+func coversAction(pattern string) bool {
+	return slices.ContainsFunc(knownActions(), func(a string) bool { return wildcardMatch(pattern, a) })
+}
+
 // knownActions returns all actions that a policy may name, in lower case.
 func knownActions() []string {
 	return strings.Fields(strings.ToLower(strings.Join(append(S3Actions(), Administrate), " ")))
@@ -108,7 +126,7 @@ func (s *statement) deadAction(coversAny bool) string {
 			if !coversAny {
 				return "policies do not govern " + pattern + ". Temporary credentials never have more rights than their user"
 			}
-		case !slices.ContainsFunc(knownActions(), func(a string) bool { return wildcardMatch(pattern, a) }):
+		case !coversAction(pattern):
 			return fmt.Sprintf("there is no action %q. Administration is %s, and the actions on files are those of S3", pattern, Administrate)
 		}
 	}
@@ -185,19 +203,18 @@ func (o *operator) accepts(t valueType) bool {
 
 // deadValue says why the key never has one of the condition's values, or returns "".
 func (c *condition) deadValue(key conditionKey) string {
+	why := fmt.Sprintf("%s is never %s, but one of: %s", c.key, strings.Join(c.values, " or "), key.values)
 	for _, want := range c.values {
 		if v := unknownVariable(want); v != "" {
-			return fmt.Sprintf("there is no variable %s. The name of the user is ${%s}", v, userNameKey)
-		}
-		if key.holds == typeAddress && c.op.compares == typeText && strings.Contains(want, "/") {
-			return fmt.Sprintf("%s compares text, and %s is a network. Use IpAddress", c.operator, want)
-		}
-		if key.values == "" || strings.Contains(want, "${") ||
+			why = fmt.Sprintf("there is no variable %s. The name of the user is ${%s}", v, userNameKey)
+		} else if key.holds == typeAddress && c.op.compares == typeText && strings.Contains(want, "/") {
+			why = fmt.Sprintf("%s compares text, and %s is a network. Use IpAddress", c.operator, want)
+		} else if key.values == "" || strings.Contains(want, "${") ||
 			slices.ContainsFunc(strings.Fields(key.values), func(have string) bool { return c.op.holds(have, want) }) {
 			return ""
 		}
 	}
-	return fmt.Sprintf("%s is never %s, but one of: %s", c.key, strings.Join(c.values, " or "), key.values)
+	return why
 }
 
 // doubt describes a part of the statement that works, but hardly as it was meant to.

@@ -109,3 +109,18 @@ func TestResourcesMatchEitherEncoding(t *testing.T) {
 		}
 	}
 }
+
+// Refusing it would take away the part that works.
+func TestDenyWithADeadPartIsAccepted(t *testing.T) {
+	r := newRig(t)
+	for _, part := range []string{
+		`"Action":"s3:*","Resource":["arn:aws:s3:us-east-1:12:accesspoint/p/object/*","arn:aws:s3:::b/*"]`,
+		`"Action":["strake:Administer","s3:DeleteObject"],"Resource":"*"`,
+	} {
+		r.ok(r.PutPolicy(t.Context(), "p", []byte(document(`{"Effect":"Deny",`+part+`}`))))
+		if got := r.Flaws("p"); len(got) != 1 || !got[0].DeadDeny || !strings.Contains(got[0].Text, "has a part") {
+			t.Errorf("%s: flaws: %+v", part, got)
+		}
+	}
+	r.ok(r.PutPolicy(t.Context(), "p", []byte(document(denial("s3:*", "*", `"StringLike":{"s3:prefix":["${aws:userid}/*","secret/*"]}`)))))
+}
