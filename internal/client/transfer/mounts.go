@@ -35,11 +35,16 @@ func (l *Local) MountPoints(excluded func(dir string) bool) (points []string) {
 	return points
 }
 
-// reaches reports whether a walk enters the directory at an absolute path in the tree.
+// reaches reports whether a walk enters the directory at an absolute path in the tree. It enters none that its parent
+// does not list, such as the .zfs in which ZFS mounts a snapshot for some minutes.
 func (l *Local) reaches(at string, excluded func(dir string) bool) bool {
 	dir := ""
 	for name := range strings.SplitSeq(strings.TrimPrefix(at[len(l.root):], "/"), "/") {
+		parent := dir
 		if dir = join(dir, name); excluded(dir) || slices.Contains(l.hidden, l.at(dir)) {
+			return false
+		}
+		if names, err := l.names(parent); err == nil && !slices.Contains(names, name) {
 			return false
 		}
 	}
