@@ -35,9 +35,9 @@ func (r *Run) classifyExtras(ctx context.Context, v visitor, old *Entry, found f
 }
 
 // ignores reports whether a name in the destination must be left alone, because it is excluded, an upload in
-// progress, or the backup of an edit.
+// progress, or the backup of an edit. A mirror, which makes no backups, keeps none either.
 func (r *Run) ignores(old *Entry) bool {
-	return r.excludes(old.Path, old) || Unfinished(old.Name()) || isBackup(old.Name())
+	return r.excludes(old.Path, old) || Unfinished(old.Name()) || r.o.Backup && isBackup(old.Name())
 }
 
 // extra implements visitor. It always removes the temporary files of interrupted runs, and other names only with
