@@ -20,6 +20,7 @@ const (
 	createdRecord = "made"     // set if a run created the bucket
 	copiedRecord  = "copied"   // see recordProgress
 	siblingRecord = "siblings" // see Run.siblings
+	wholeRecord   = "whole"    // see Run.recordWhole
 )
 
 func (b *bucketCopy) keyFingerprint() string { return fingerprint([]byte(b.run.o.Source.AccessKey)) }
@@ -38,6 +39,9 @@ func (b *bucketCopy) bindToSource(ctx context.Context) error {
 	}
 	if b.replaces {
 		delete(b.state.Settings, copiedRecord)
+	}
+	if b.replaces || b.state.Settings[keyRecord] != b.keyFingerprint() { // another key may see other buckets
+		delete(b.state.Settings, wholeRecord)
 	}
 	b.state.Settings[siblingRecord] = b.run.siblings(b.from.name)
 	b.state.Created, b.state.Copying = b.from.created, true
@@ -126,6 +130,10 @@ func (b *bucketCopy) retire(ctx context.Context) error {
 		return nil
 	case responseOf(err).Code != noSuchBucket:
 		return fmt.Errorf("the source no longer lists it, and does not confirm that it was deleted: %w", err)
+	case len(b.run.o.Buckets) == 0 && b.isOfAnotherServer():
+		b.report(OnlyInStrake, "", "it came from another server at this address, and stays as it is: if this source has deleted it, "+
+			"name it as s3://%s", b.from.name)
+		return nil
 	}
 	b.from.deleted = true
 	closed := ""

@@ -1,6 +1,7 @@
 package s3migrate
 
 import (
+	"context"
 	"slices"
 	"time"
 )
@@ -47,4 +48,66 @@ func (k *keyCopy) withoutDeleted(source []version) []version {
 		}
 	}
 	return slices.DeleteFunc(source, func(v version) bool { return k.keepsDeleted && k.deleted[v.ID] })
+}
+
+// A deleted bucket takes its record along. So after a run that has brought all buckets, each records the creation date of
+// the newest. If the last one is deleted too, the next run is like the first.
+
+// recordWhole is called with the buckets of a run that has left none out by mistake.
+func (r *Run) recordWhole(ctx context.Context, copies []*bucketCopy) error {
+	var newest time.Time
+	for _, created := range r.listed {
+		if created.After(newest) {
+			newest = created
+		}
+	}
+	record := newest.UTC().Format(time.RFC3339Nano)
+	for _, b := range copies {
+		if b.state.Settings[wholeRecord] == record {
+			continue
+		}
+		b.state.Settings[wholeRecord] = record
+		if err := b.handleError(ctx, r.retry(ctx, func() error { return b.saveState(ctx) })); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// deletedBuckets returns the buckets of the run that were probably deleted in Strake.
+func (r *Run) deletedBuckets(ctx context.Context, to *endpoint) (map[string]bool, error) {
+	var has map[string]time.Time
+	if err := r.retry(ctx, func() (err error) { has, err = to.listBuckets(ctx); return err }); err != nil {
+		return nil, err
+	}
+	lacking := slices.DeleteFunc(slices.Clone(r.buckets), func(b *sourceBucket) bool { _, ok := has[b.name]; return ok || b.created.IsZero() })
+	deleted := map[string]bool{}
+	for name := range has {
+		created, listed := r.listed[name]
+		if !listed || len(deleted) == len(lacking) {
+			continue
+		}
+		b := r.findImported(ctx, name, to)
+		if b == nil || !b.state.Created.Equal(created) || b.state.Settings[keyRecord] != b.keyFingerprint() {
+			continue
+		}
+		upTo, _ := time.Parse(time.RFC3339Nano, b.state.Settings[wholeRecord]) // zero if there is no record
+		for _, from := range lacking {
+			if !from.created.After(upTo) {
+				deleted[from.name] = true
+			}
+		}
+	}
+	return deleted, nil
+}
+
+// staysDeleted reports a bucket that was probably deleted in Strake, and whether Options.KeepDeleted leaves it out.
+func (b *bucketCopy) staysDeleted() bool {
+	const cause = "the bucket is older than the last run, so it was probably deleted in Strake: "
+	if b.run.o.KeepDeleted != nil && b.run.o.KeepDeleted() {
+		b.report(Differs, "", cause+"it is not copied")
+		return true
+	}
+	b.note("", cause+"it is copied again, which --update prevents")
+	return false
 }

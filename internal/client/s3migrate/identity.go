@@ -58,9 +58,11 @@ func modifiedOtherwise(h http.Header, t time.Time) bool {
 // noSiblings is the siblingRecord of a source's only bucket. Releases up to 0.30.0 wrote no such record.
 const noSiblings = "-"
 
+// maxSiblings limits a siblingRecord.
+const maxSiblings = 16
+
 // siblings returns the fingerprints of some other buckets of the source, by which a later run recognizes it.
 func (r *Run) siblings(of string) string {
-	const maxSiblings = 16
 	list := []string{noSiblings}
 	for _, name := range slices.Sorted(maps.Keys(r.listed)) {
 		if name != of && len(list) <= maxSiblings {
@@ -83,4 +85,51 @@ func (r *Run) hasSibling(record string) bool {
 		}
 	}
 	return record == ""
+}
+
+// isOfAnotherServer reports whether an imported bucket that the source lacks has evidently come from elsewhere: the source has
+// none of its siblings, but an older bucket that would have been one. In doubt the bucket counts as deleted, which closes it.
+func (b *bucketCopy) isOfAnotherServer() bool {
+	record := b.state.Settings[siblingRecord]
+	mayLackSome := len(strings.Fields(record)) > maxSiblings || b.state.Created.IsZero() // zero: the key could not list buckets
+	if mayLackSome || b.run.hasSibling(record) {
+		return false
+	}
+	for _, created := range b.run.listed {
+		if !created.IsZero() && (created.Before(b.state.Created) || created.Before(b.copiedUpTo())) {
+			return true
+		}
+	}
+	return false
+}
+
+// SharesAddress reports whether target has buckets from another server at the source's address. What the source lacks
+// may then be that server's, and not deleted.
+func (r *Run) SharesAddress(ctx context.Context, target Server) (bool, error) {
+	to, err := r.connect(target)
+	if err != nil {
+		return false, err
+	}
+	defer to.http.CloseIdleConnections()
+	var all map[string]time.Time
+	if err := r.retry(ctx, func() (err error) { all, err = to.listBuckets(ctx); return err }); err != nil {
+		return false, err
+	}
+	for name := range all {
+		if _, listed := r.listed[name]; !listed {
+			if b := r.findImported(ctx, name, to); b != nil && b.isOfAnotherServer() {
+				return true, nil
+			}
+		}
+	}
+	return false, ctx.Err()
+}
+
+// findImported returns a bucket of the target with its state, or nil unless that is readable and names the source's address.
+func (r *Run) findImported(ctx context.Context, name string, to *endpoint) *bucketCopy {
+	b := r.newCopy(&sourceBucket{server: r.from, name: name}, to)
+	if err := r.retry(ctx, func() error { return b.openImported(ctx) }); err != nil || !b.exists {
+		return nil
+	}
+	return b
 }

@@ -30,8 +30,8 @@ type Options struct {
 	Verify    bool // read every version from both sides and compare; every difference that remains is reported
 	Overwrite bool // replace what clients have written to Strake, at keys that the source has
 	Delete    bool // remove the imported objects of buckets that the source has deleted
-	// KeepDeleted is asked whether a version that an earlier run copied, and that Strake no longer has, stays deleted.
-	// It is called concurrently. If it is nil, the version is copied again. Either way it is reported.
+	// KeepDeleted is asked whether a version or bucket that an earlier run copied, and that Strake no longer has, stays deleted.
+	// It is called concurrently. If it is nil, that is copied again. Either way it is reported.
 	KeepDeleted func() bool
 
 	Quotas Quotas // nil: quotas are not read
@@ -158,14 +158,26 @@ func (r *Run) Do(ctx context.Context, target Server) error {
 	if err := r.retireDeleted(ctx, to); err != nil { // first: the copy may take days
 		return err
 	}
+	deleted, err := r.deletedBuckets(ctx, to)
+	if err != nil {
+		return err
+	}
+	var copies []*bucketCopy
+	whole := len(r.o.Buckets) == 0
 	for _, from := range r.buckets {
-		b := r.newCopy(from, to)
-		if err := b.handleError(ctx, b.do(ctx)); err != nil {
-			return err
+		if b := r.newCopy(from, to); !deleted[from.name] || !b.staysDeleted() {
+			err := b.do(ctx)
+			copies, whole = append(copies, b), whole && err == nil
+			if err := b.handleError(ctx, err); err != nil {
+				return err
+			}
 		}
 		r.Buckets.Add(1)
 	}
-	return nil
+	if !whole {
+		return nil
+	}
+	return r.recordWhole(ctx, copies)
 }
 
 func (r *Run) connect(target Server) (*endpoint, error) {

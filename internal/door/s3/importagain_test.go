@@ -78,3 +78,47 @@ func TestImportRecognizesItsSource(t *testing.T) {
 	m.run(s3migrate.Options{}, 0)
 	m.equal()
 }
+
+func TestImportNoticesBucketDeletedInStrake(t *testing.T) {
+	m := newMigration(t)
+	keep := s3migrate.Options{KeepDeleted: func() bool { return true }}
+	m.from.wantClass(2, "PUT", "/second", "")
+	m.run(s3migrate.Options{Buckets: []string{"box"}}, 0)
+	m.run(keep, 0) // no run has brought it yet
+	m.to.wantClass(2, "DELETE", "/second", "")
+	for range 2 {
+		m.run(keep, 0, "probably deleted in Strake: it is not copied")
+		m.to.wantClass(4, "HEAD", "/second", "")
+	}
+	m.run(s3migrate.Options{KeepDeleted: keep.KeepDeleted, Verify: true}, 1, "probably deleted in Strake")
+	m.run(s3migrate.Options{}, 0, "it is copied again")
+	m.to.wantClass(2, "HEAD", "/second", "")
+}
+
+func TestImportFromSecondServerAtOneAddress(t *testing.T) {
+	m := newMigration(t)
+	m.from.put("a", "x")
+	m.from.wantClass(2, "PUT", "/box?policy", `{"Statement":[`+allowAll+`]}`)
+	m.run(s3migrate.Options{}, 0)
+	m.from.drop("a", nil)
+	m.from.wantClass(2, "DELETE", "/box", "")
+	m.from.wantClass(2, "PUT", "/other", "")
+	for _, c := range []struct {
+		year, finding string
+		another       bool
+	}{{"1999", "another server", true}, {"2999", "deleted at the source", false}} {
+		list := func(w http.ResponseWriter, r *http.Request) bool {
+			if r.URL.Path == "/" {
+				w.Write([]byte("<ListAllMyBucketsResult><Buckets><Bucket><Name>other</Name><CreationDate>" + c.year +
+					"-01-01T00:00:00Z</CreationDate></Bucket></Buckets></ListAllMyBucketsResult>"))
+			}
+			return r.URL.Path == "/"
+		}
+		m.fromFilter.Store(&list)
+		run := m.run(s3migrate.Options{}, 0, c.finding)
+		shares, err := run.SharesAddress(t.Context(), s3migrate.Server{URL: m.toURL, AccessKey: m.key.ID, SecretKey: m.key.Secret})
+		if err != nil || shares != c.another || m.public("a") != c.another {
+			t.Errorf("with a bucket of %s: shares the address: %v, %v; public: %v", c.year, shares, err, m.public("a"))
+		}
+	}
+}
