@@ -76,7 +76,7 @@ func (f configFlags) loadToServe(g *globals) (config.Config, error) {
 }
 
 type serveCmd struct {
-	URL string `arg:"" optional:"" name:"url" help:"Bucket to keep everything in, as with --bucket."`
+	URL string `arg:"" optional:"" name:"url" placeholder:"URL" help:"Bucket to keep everything in, as with --bucket."`
 	configFlags
 	Mount         string        `help:"Directory to mount the default volume at." type:"path" placeholder:"DIR"`
 	Volume        string        `help:"Volume to mount (default: the default one)."`
