@@ -64,10 +64,10 @@ func (v *versionTx) isSavedVersion(k objectKey, in *meta.Inode, leaves bool) (bo
 	return recent < burstSaves, err
 }
 
-// needsNewVersion reports whether a caller with role r must call versionGuard.preserve before it changes n, whose
+// needsNewVersion reports whether c must call versionGuard.preserve before it changes n, whose
 // primary name is in z. midSave means that a mount has begun its save.
-func (i *inheritance) needsNewVersion(ctx context.Context, z zone, n *node, r fsapi.Role, midSave bool) (needs bool, err error) {
-	a := n.attr()
+func (i *inheritance) needsNewVersion(ctx context.Context, z zone, n *node, c *fsapi.Cred, midSave bool) (needs bool, err error) {
+	a, r := n.attr(), c.Door.Role
 	if a.Nlink > 1 && !midSave {
 		return i.hasLinkWithKey(ctx, n)
 	}
@@ -83,13 +83,19 @@ func (i *inheritance) needsNewVersion(ctx context.Context, z zone, n *node, r fs
 			return err
 		}
 		rec, err := readObjectRecord(tx, in)
-		needs = z.keepsSave(&rec) && (!rec.IsEditedInPlace() || !midSave && a.Size > 0)
+		needs = z.keepsSave(&rec) && (!rec.IsEditedInPlace() || !midSave && a.Size > 0 && !replaysSave(&c.Call.Write, &rec))
 		return err
 	})
 	if fsapi.KindOf(err) == fsapi.Stale { // removed meanwhile
 		return false, nil
 	}
 	return needs, err
+}
+
+// replaysSave reports whether w is the replay of a change that began the version with the record rec, or preceded it. Otherwise
+// the failover may have lost the transaction that preserved the previous save.
+func replaysSave(w *fsapi.WriteSeq, rec *objectmeta.Record) bool {
+	return w.IsReplay() && w.AckedAt.Before(rec.CurrentSince.Add(time.Second))
 }
 
 // hasLinkWithKey reports whether any name of a hard-linked file is a key of a versioned bucket.

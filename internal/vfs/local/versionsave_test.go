@@ -35,21 +35,26 @@ func TestTruncatingAHandleBeginsASave(t *testing.T) {
 }
 
 // A failover can lose the transaction that preserved a save, together with the writes of the next one.
-func TestReplayPreservesTheLastSave(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	ino := r.save(r.bucket("Enabled", local.Quota{}), []byte("one"))
-	f, err := r.fs.Open(r.ctx, byMount, ino, rw)
-	r.ok(err)
-	r.write(f, []byte("two"), 0)
-	r.ok(f.Close())
-
-	f, err = r.fs.Open(r.ctx, byMount, ino, rw)
-	r.ok(err)
-	replay := fsapi.Call{Write: fsapi.WriteSeq{Seq: 1, AckedAt: time.Now()}}
-	_, _, err = vfs.Mutate(r.ctx, f, &vfs.Mutation{Kind: vfs.MutateWrite, Call: replay, Data: []byte("three")})
-	r.ok(err)
-	r.ok(f.Close())
-	r.keepsVersions("one", "two", "three")
+func TestReplayPreservesTheLastSaveOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, rigOptions{})
+		ino := r.save(r.bucket("Enabled", local.Quota{}), []byte("one"))
+		time.Sleep(time.Minute)
+		replay := fsapi.Call{Write: fsapi.WriteSeq{Seq: 1, AckedAt: time.Now()}}
+		for range 2 { // the second failover has lost nothing
+			f, err := r.fs.Open(r.ctx, byMount, ino, rw)
+			r.ok(err)
+			_, _, err = vfs.Mutate(r.ctx, f, &vfs.Mutation{Kind: vfs.MutateWrite, Call: replay, Data: []byte("two")})
+			r.ok(err)
+			r.ok(f.Close())
+			r.ok(r.fs.Close(r.ctx))
+			r.open(idle)
+		}
+		r.keepsVersions("one", "two")
+		if old := r.names(r.path("/b/"+vfs.VersionsName+"/f").Ino, fsapi.Root); len(old) != 1 {
+			t.Errorf("old versions: %q, want one", old)
+		}
+	})
 }
 
 func TestOldSaveIsNoTemporaryFileAfterChmod(t *testing.T) {

@@ -90,9 +90,8 @@ func (g *versionGuard) checkVersion(ctx context.Context, fs *FS, c *fsapi.Cred, 
 	if err != nil || z.inHistory {
 		return cmp.Or(err, errHistoryReadOnly())
 	}
-	// A replay is no exception: the failover may also have lost the transaction that preserved the previous save.
 	midSave := role == fsapi.RoleMount && g.hasBegun(c, n)
-	if needs, err := fs.inherited.needsNewVersion(ctx, z, n, role, midSave); err != nil || needs {
+	if needs, err := fs.inherited.needsNewVersion(ctx, z, n, c, midSave); err != nil || needs {
 		return cmp.Or(err, errUnsavedVersion)
 	}
 	g.markPreserved(c, n, seq)
