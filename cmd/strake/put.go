@@ -37,7 +37,7 @@ func (c *putCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	p := &put{r: r, bar: newProgress(g), times: c.Times}
+	p := &put{r: r, bar: newProgress(g), times: c.Times, defaultACLs: map[string]bool{}}
 	defer p.bar.clear()
 	for _, f := range from {
 		dst := to
@@ -102,6 +102,8 @@ type put struct {
 	}
 	skipped skippedFiles
 	dirs    []api.BatchOp // sets the mtimes of directories at the end, since filling them changes these
+
+	defaultACLs map[string]bool // the results of hasDefaultACL
 }
 
 func (p *put) tree(ctx context.Context, from, to string) error {
@@ -225,13 +227,24 @@ func (p *put) symlink(ctx context.Context, name, dst string, fi os.FileInfo) err
 	return p.r.batch(ctx, ops...)
 }
 
+// hasDefaultACL reports whether a directory of the volume is known to have a default ACL, or to inherit one when it is made.
+func (p *put) hasDefaultACL(ctx context.Context, dir string) bool {
+	has, known := p.defaultACLs[dir]
+	if !known {
+		m, err := p.r.c.Stat(ctx, p.r.volume, dir)
+		has = len(m.Xattrs["system.posix_acl_default"]) > 0 || errors.Is(err, fsapi.NotExist) && dir != "/" && p.hasDefaultACL(ctx, path.Dir(dir))
+		p.defaultACLs[dir] = has
+	}
+	return has
+}
+
 // file uploads one file. fi is nil for standard input.
 func (p *put) file(ctx context.Context, f io.Reader, fi os.FileInfo, to string) error {
 	var u client.Upload
 	if fi != nil {
 		u.Size = fi.Size()
-		// The usual mode says nothing about the file, and would mask the entries of a default ACL.
-		if mode := uint32(transfer.Perm(fi)); mode != 0o644 {
+		// The usual mode would mask the entries of a default ACL.
+		if mode := uint32(transfer.Perm(fi)); mode != 0o644 || !p.hasDefaultACL(ctx, path.Dir(path.Join("/", to))) {
 			u.Mode = &mode
 		}
 		if p.times {
