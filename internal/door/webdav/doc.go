@@ -8,7 +8,7 @@
 //
 // / is the root of the default volume, and /@NAME/ is the root of the volume NAME. Symlinks are resolved within
 // their volume, and locks and permissions apply to the resolved path. Clients see a symlink as its target, so DELETE
-// refuses what they reach through one that leads out of its directory.
+// may refuse what they reach through one that leads out of its directory.
 //
 // The destination of a folder's MOVE between volumes has the attribute httpdoor.MoveXattr until the source is gone.
 //

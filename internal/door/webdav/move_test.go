@@ -2,12 +2,14 @@ package webdav
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
 	"testing"
 	"time"
 
+	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
 	"github.com/strakefs/strake/internal/vfs"
@@ -173,4 +175,26 @@ func TestDeleteStaysInItsFolder(t *testing.T) {
 	r.want(http.StatusNoContent, "DELETE", "/synced/current/f", "")
 	r.want(http.StatusNoContent, "DELETE", "/synced/out", "")
 	r.want(http.StatusOK, "GET", "/synced-not/sub/f", "")
+}
+
+// withTrash is a volume that claims to keep what is deleted.
+type withTrash struct{ vfs.FS }
+
+func (v withTrash) Getxattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, name string) ([]byte, error) {
+	if name == vfs.KeepsXattr {
+		return []byte("trash"), nil
+	}
+	return v.FS.Getxattr(ctx, c, ino, name)
+}
+
+func TestDeleteBehindLinkIntoTheTrash(t *testing.T) {
+	r := newRig(t)
+	r.options.Access = access.New(volumes{"main": withTrash{r.fs}}, "main")
+	r.options.OpenLocal = r.options.Access.Open
+	r.start(&httpdoor.Network{})
+	r.batch(r.fs, vfs.Op{Kind: vfs.OpPut, Path: "/team/f", Parents: true}, vfs.Op{Kind: vfs.OpMkdir, Path: "/home"},
+		vfs.Op{Kind: vfs.OpSymlink, Path: "/home/team", Target: "../team"})
+	r.want(http.StatusForbidden, "DELETE", "/home/team/f", "", "User-Agent: rclone/v1.68.0")
+	r.want(http.StatusNoContent, "DELETE", "/home/team/f", "")
+	r.want(http.StatusNotFound, "GET", "/team/f", "")
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"strings"
 
 	"github.com/strakefs/strake/internal/auth/access"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -135,7 +136,7 @@ func (q *request) delete() error {
 	if err := q.may(p, access.DeleteObject); err != nil {
 		return err
 	}
-	if p.leftBy != "" { // a client that empties a folder takes a link in it for a subfolder
+	if p.leftBy != "" && !q.mayDeleteBehindLink(p) {
 		return refuse(http.StatusForbidden, "%s is behind the symbolic link %s, which leads out of its folder: "+
 			"delete the link, or delete this at its own path, %s", q.displayPath(p), p.leftBy, p.path)
 	}
@@ -228,4 +229,12 @@ func (q *request) mkcol() error {
 	}
 	q.w.WriteHeader(http.StatusCreated)
 	return nil
+}
+
+// mayDeleteBehindLink decides about a path that a symlink leads out of its folder. A client that empties a folder takes the link
+// for a subfolder, but its request looks like that of a person, or of an editor that removes its lock file. So only a deletion
+// that cannot be undone is refused, and one by rclone, whose sync empties folders unattended.
+func (q *request) mayDeleteBehindLink(p *resource) bool {
+	keeps := access.TrashOf(p.fs).Keeps(q.ctx, p.attr.Ino)
+	return (keeps == "trash" || keeps == "versions") && !strings.HasPrefix(q.r.UserAgent(), "rclone/")
 }
