@@ -37,7 +37,7 @@ func (c *putCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	p := &put{r: r, bar: newProgress(g), times: c.Times, defaultACLs: map[string]bool{}}
+	p := &put{r: r, bar: newProgress(g), times: c.Times, defaultACLs: map[string]bool{}, newDirs: map[string]bool{}}
 	defer p.bar.clear()
 	for _, f := range from {
 		dst := to
@@ -104,6 +104,7 @@ type put struct {
 	dirs    []api.BatchOp // sets the mtimes of directories at the end, since filling them changes these
 
 	defaultACLs map[string]bool // the results of hasDefaultACL
+	newDirs     map[string]bool // the directories that this command has made, in which it replaces nothing
 }
 
 func (p *put) tree(ctx context.Context, from, to string) error {
@@ -147,6 +148,8 @@ func (p *put) entry(ctx context.Context, name, dst string, d os.DirEntry) error 
 	}
 	switch {
 	case d.IsDir():
+		_, err := p.r.meta(ctx, dst)
+		p.newDirs[path.Join("/", dst)] = errors.Is(err, fsapi.NotExist)
 		mkdir := api.BatchOp{Op: "mkdir", Path: dst, Parents: true}
 		if mode := uint32(transfer.Perm(fi)); mode&0o007 == 0 {
 			// A private directory stays private. Its owner needs full access to fill it.
@@ -227,6 +230,22 @@ func (p *put) symlink(ctx context.Context, name, dst string, fi os.FileInfo) err
 	return p.r.batch(ctx, ops...)
 }
 
+// modeFor returns the mode to ask for, or nil. A file gets that of its source. But the usual 644 says little, so it neither
+// masks the entries of a default ACL, nor opens a private file that it replaces.
+func (p *put) modeFor(ctx context.Context, mode uint32, to string) *uint32 {
+	const usual, owner = 0o644, 0o600
+	switch dir := path.Dir(to); {
+	case mode != usual:
+	case p.hasDefaultACL(ctx, dir):
+		return nil
+	case !p.newDirs[dir]:
+		if old, err := p.r.meta(ctx, to); err == nil && old.Type == "file" {
+			mode &= old.Mode | owner
+		}
+	}
+	return &mode
+}
+
 // hasDefaultACL reports whether a directory of the volume is known to have a default ACL, or to inherit one when it is made.
 func (p *put) hasDefaultACL(ctx context.Context, dir string) bool {
 	has, known := p.defaultACLs[dir]
@@ -243,10 +262,7 @@ func (p *put) file(ctx context.Context, f io.Reader, fi os.FileInfo, to string) 
 	var u client.Upload
 	if fi != nil {
 		u.Size = fi.Size()
-		// The usual mode would mask the entries of a default ACL.
-		if mode := uint32(transfer.Perm(fi)); mode != 0o644 || !p.hasDefaultACL(ctx, path.Dir(path.Join("/", to))) {
-			u.Mode = &mode
-		}
+		u.Mode = p.modeFor(ctx, uint32(transfer.Perm(fi)), path.Join("/", to))
 		if p.times {
 			u.Mtime = new(fi.ModTime())
 		}
