@@ -12,6 +12,8 @@ import (
 	"github.com/strakefs/strake/internal/core/tolerance"
 )
 
+const bringBackDrives = "Bring back the unreachable drives, or replace them: see 'strake drive list'."
+
 // policyWeaknesses reports the policies under which one failure of the given kind can lose data, even if none
 // has been written yet. Policies with the same copies are reported together.
 func (s *Store) policyWeaknesses(kind string) (out []api.Weakness) {
@@ -44,7 +46,7 @@ func (s *Store) policyWeaknesses(kind string) (out []api.Weakness) {
 			}
 			w.Kind, w.Remedy = api.WeakOneCopy, s.secondCopy(p, lasting[0], kind)
 			if s.Unreachable > 0 && len(s.writable(lasting[0].Tier)) == 0 {
-				w.Remedy = "Bring back the unreachable drives, or replace them: see 'strake drive list'."
+				w.Remedy = bringBackDrives
 			}
 			if s.Manual && kind == api.LossNode {
 				w.Remedy += " 'strake cluster auto' does that for every volume without an explicit policy."
@@ -81,11 +83,15 @@ func (p *Policy) name() string {
 // guide recommends that, so the text says when it begins to matter, and the remedy is not a second bucket.
 func (s *Store) evictionWeakness(w api.Weakness, p *Policy, where string) (_ api.Weakness, ok bool) {
 	i := slices.IndexFunc(s.Failures, func(f Failure) bool { return f.Kind == w.Failure && s.exposed(p.Copies, &f) })
-	cache := s.lastCache([]Policy{*p}, &s.Failures[i])
-	if !w.Bucket || cache == "" {
+	if !w.Bucket || !s.sparesEvictable(p.Copies, &s.Failures[i]) {
 		return w, false
 	}
 	w.Kind = api.WeakOneCopy
+	cache := s.lastCache([]Policy{*p}, &s.Failures[i])
+	if cache == "" { // a drive is unreachable, and may be the one that data leaves last
+		w.Text, w.Remedy = fmt.Sprintf("the least used files of %s may be only in the bucket", where), bringBackDrives
+		return w, s.Unreachable > 0
+	}
 	w.Future = !slices.ContainsFunc(s.Failures, func(f Failure) bool { return s.isBucket(&f) && f.Unreadable.Segments > 0 })
 	w.Text = fmt.Sprintf("the least used files of %s have left %s, and are only in the bucket", where, cache)
 	if w.Future {

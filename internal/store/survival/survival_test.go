@@ -321,3 +321,13 @@ func TestEvictionToBucket(t *testing.T) {
 	check(api.AllWell+" as long as the bucket is safe", api.OutcomeLoss, "5.0 GiB are lost",
 		"the least used files of volume main have left drive b, and are only in the bucket")
 }
+
+// While the NAS of the recommended layout is off, the advice is not a second bucket.
+func TestEvictionToBucketWithoutTheNAS(t *testing.T) {
+	s := store(t, "hot:1:evictable,warm:1:evictable,cold:1", "hot/./1", "cold//s3")
+	s.Drives[1].Bucket, s.Unreachable = true, 1
+	got := survival.Judge(s).Weaknesses
+	if len(got) != 1 || got[0].Text != "the least used files of volume main may be only in the bucket" || !strings.HasPrefix(got[0].Remedy, "Bring back") {
+		t.Errorf("%+v", got)
+	}
+}
