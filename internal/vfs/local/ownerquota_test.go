@@ -1,6 +1,7 @@
 package local_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -34,6 +35,22 @@ func (r *rig) createOwned(dir fsapi.Ino, name string) vfs.File {
 	r.ok(err)
 	r.Cleanup(func() { f.Close() })
 	return f
+}
+
+func TestQuotaAdvisesDeletingOnlyIfThatHelps(t *testing.T) {
+	r := newRig(t, rigOptions{options: idle})
+	f := r.createOwned(r.quotaDir(fsapi.RootIno, "d", local.Quota{Bytes: quotaBytes}), "f")
+	r.write(f, noise(1, quotaPiece), 0)
+	for length, want := range map[int64]string{
+		quotaPiece:     "holds 585.9 KiB of 1.0 MiB, and 585.9 KiB more do not fit: delete something, or raise its quota",
+		2 * quotaBytes: "may hold 1.0 MiB in all, so 2.0 MiB do not fit: raise its quota",
+	} {
+		err := f.Allocate(r.ctx, vfs.AllocCheckQuota, quotaBytes, length)
+		r.fails(fsapi.Quota, err)
+		if !strings.HasSuffix(err.Error(), want) {
+			t.Errorf("for %d bytes it says %v", length, err)
+		}
+	}
 }
 
 func TestQuotaRefusesAtOnce(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -136,8 +137,9 @@ func (t *restoreTarget) checkUnused(ctx context.Context, dir fsapi.Ino, name, at
 	if err != nil {
 		return err
 	}
+	ext := extension(t.entry, name)
 	return fsapi.Errorf(fsapi.Exist, "there is a %s at %s, and nothing was changed: move it away, or restore to another place: strake trash restore %d %s",
-		typeText(a.Type), at, t.entry.Ino, shell.Quote(at+"-restored"))
+		typeText(a.Type), at, t.entry.Ino, shell.Quote(strings.TrimSuffix(at, ext)+"-restored"+ext))
 }
 
 func typeText(t fsapi.FileType) string {

@@ -111,6 +111,18 @@ func TestUndeleteOfADirectoryWithAllInIt(t *testing.T) {
 	}
 }
 
+func TestAdvisedNameKeepsTheExtension(t *testing.T) {
+	r := trashRig(t)
+	r.put("letter.docx", []byte("first"))
+	r.ok(r.fs.Unlink(r.ctx, fsapi.Root, fsapi.RootIno, "letter.docx"))
+	r.put("letter.docx", []byte("second"))
+	_, err := r.fs.Undelete(r.ctx, fsapi.Root, local.Undelete{Path: "/letter.docx"})
+	r.fails(fsapi.Exist, err)
+	if !strings.HasSuffix(err.Error(), " /letter-restored.docx") {
+		t.Errorf("it says %v", err)
+	}
+}
+
 func TestUndeleteLeavesWhatIsInTheWay(t *testing.T) {
 	r := trashRig(t)
 	r.mkdir("d")

@@ -126,12 +126,18 @@ func (tr *trashRestorer) restoreTrees(ctx context.Context, fs *FS, c *fsapi.Cred
 // maxKeptBoth is how many names Undelete.KeepBoth tries.
 const maxKeptBoth = 1000
 
+// extension returns the end of a name for e that another name must keep, so that the same program opens the file.
+func extension(e *TrashEntry, name string) string {
+	ext := path.Ext(name)
+	if e.Attr.Type == fsapi.TypeDirectory || ext == name || len(ext) > fsapi.MaxName/2 {
+		return ""
+	}
+	return ext
+}
+
 // restoredName returns the n-th name, from 1, for an entry whose own is taken: "letter (restored 2).txt".
 func restoredName(e *TrashEntry, n int) string {
-	ext := path.Ext(e.Name)
-	if e.Attr.Type == fsapi.TypeDirectory || ext == e.Name || len(ext) > fsapi.MaxName/2 {
-		ext = ""
-	}
+	ext := extension(e, e.Name)
 	stem, suffix := strings.TrimSuffix(e.Name, ext), " (restored)"+ext
 	if n > 1 {
 		suffix = fmt.Sprintf(" (restored %d)%s", n, ext)
