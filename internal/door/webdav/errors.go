@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"regexp"
+	"strings"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/door/httpdoor"
@@ -45,7 +46,14 @@ func status(err error) int {
 var inodeNumbers = regexp.MustCompile(`\b(inode|directory) \d+\b`)
 
 // errorText returns the message of err without inode numbers, which mean nothing to a WebDAV user.
-func errorText(err error) string { return inodeNumbers.ReplaceAllString(err.Error(), "it") }
+func errorText(err error) string {
+	return inodeNumbers.ReplaceAllStringFunc(err.Error(), func(found string) string {
+		if strings.HasPrefix(found, "directory") {
+			return "the directory"
+		}
+		return "it"
+	})
+}
 
 // abortError marks an error that occurred after the response header was sent.
 type abortError struct{ err error }
