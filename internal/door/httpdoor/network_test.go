@@ -16,14 +16,14 @@ func TestClientBehindProxies(t *testing.T) {
 		want                    Peer
 		private                 bool
 	}{
-		{"no proxy", "192.0.2.1:9", "127.0.0.1", "https", Peer{"192.0.2.1", false}, false},
-		{"proxy with TLS", "10.0.0.2:9", "192.0.2.1", "https", Peer{"192.0.2.1", true}, true},
-		{"local proxy without TLS", "127.0.0.1:9", "192.0.2.1", "http", Peer{"192.0.2.1", false}, false},
-		{"proxy that names no scheme", "127.0.0.1:9", "192.0.2.1", "", Peer{"192.0.2.1", false}, false},
-		{"the client's own entries", "127.0.0.1:9", "127.0.0.1, 192.0.2.1", "https, http", Peer{"192.0.2.1", false}, false},
-		{"two proxies", "127.0.0.1:9", "198.51.100.1, [2001:db8::1]:77, 10.0.0.2", "https, http", Peer{"2001:db8::1", true}, true},
-		{"no address", "127.0.0.1:9", "unknown", "", Peer{"0.0.0.0", false}, false},
-		{"the proxy's machine itself", "[::ffff:127.0.0.1]:9", "", "", Peer{"127.0.0.1", false}, true},
+		{"no proxy", "192.0.2.1:9", "127.0.0.1", "https", Peer{Address: "192.0.2.1"}, false},
+		{"proxy with TLS", "10.0.0.2:9", "192.0.2.1", "https", Peer{Address: "192.0.2.1", TLS: true}, true},
+		{"local proxy without TLS", "127.0.0.1:9", "192.0.2.1", "http", Peer{Address: "192.0.2.1"}, false},
+		{"proxy that names no scheme", "127.0.0.1:9", "192.0.2.1", "", Peer{Address: "192.0.2.1"}, false},
+		{"the client's own entries", "127.0.0.1:9", "127.0.0.1, 192.0.2.1", "https, http", Peer{Address: "192.0.2.1"}, false},
+		{"two proxies", "127.0.0.1:9", "198.51.100.1, [2001:db8::1]:77, 10.0.0.2", "https, http", Peer{Address: "2001:db8::1", TLS: true}, true},
+		{"no address", "127.0.0.1:9", "unknown", "", Peer{Address: "0.0.0.0"}, false},
+		{"the proxy's machine itself", "[::ffff:127.0.0.1]:9", "", "", Peer{Address: "127.0.0.1"}, true},
 	} {
 		r := httptest.NewRequestWithContext(context.WithValue(t.Context(), proxiesKey{}, proxies), http.MethodGet, "/", nil)
 		r.RemoteAddr = c.peer
