@@ -184,8 +184,12 @@ func survivalLines(s *api.Status) (lines []string) {
 	unsafeDisk := func(k api.Verdict) bool { return k.Failure == api.LossDisk && k.Outcome != api.OutcomeSafe }
 	anyDrive := healthy && v.AnyDisk && !slices.ContainsFunc(v.Verdicts, unsafeDisk)
 	anyNode := healthy && v.AnyNode
-	for i := range v.Verdicts {
-		k := &v.Verdicts[i]
+	verdicts := v.Verdicts
+	if slices.ContainsFunc(v.Scenarios, func(k api.Verdict) bool { return k.Failure == api.LossBucket }) {
+		verdicts = v.Scenarios // Verdicts counts a bucket as a drive, so that its loss would read as that of a disk
+	}
+	for i := range verdicts {
+		k := &verdicts[i]
 		implied := k.Failure == api.LossDisk && anyDrive || k.Failure == api.LossNode && anyNode
 		if !implied || k.Outcome != api.OutcomeSafe {
 			lines = append(lines, verdictLine(k))

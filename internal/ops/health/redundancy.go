@@ -153,7 +153,7 @@ func unreachableAdvice(d *api.Drive) string {
 		return fmt.Sprintf("See that this machine reaches the bucket. If it is gone, run %s.", shell.Inline("strake drive replace %s URL", d.Name))
 	}
 	return fmt.Sprintf("Check its power and cables, and that it is mounted. Strake then uses it again by itself. "+
-		"If it is dead, mount a new disk and run %s, where PATH is a folder on the new disk.",
+		"If it is dead, mount another disk or NAS and run %s, where PATH is a folder on it.",
 		shell.Inline("strake drive replace %s PATH", d.Name))
 }
 
@@ -169,7 +169,7 @@ func (n *Checker) deadAdvice(names []string) string {
 	}
 	var parts []string
 	if len(own) == 1 && n.Drives.Table.Kind(n.Drives.Table.ByName(own[0])) == drives.KindDir {
-		parts = append(parts, fmt.Sprintf("if %s is dead, mount a new disk and run %s", own[0], shell.Inline("strake drive replace %s PATH", own[0])))
+		parts = append(parts, fmt.Sprintf("if %s is dead, mount another disk or NAS and run %s", own[0], shell.Inline("strake drive replace %s PATH", own[0])))
 	} else if len(own) == 1 {
 		parts = append(parts, "if the bucket is gone, run "+shell.Inline("strake drive replace %s URL", own[0]))
 	} else if len(own) > 1 {
