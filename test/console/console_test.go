@@ -95,12 +95,14 @@ func (r *rig) serveWith(config string) {
 
 func (r *rig) drive(i int) string { return filepath.Join(r.dir, fmt.Sprintf("disk%d", i)) }
 
-func (r *rig) run(args ...string) {
+func (r *rig) run(args ...string) string {
 	r.Helper()
 	c := exec.Command(r.strake, append([]string{"--data", filepath.Join(r.dir, "data")}, args...)...)
-	if out, err := c.CombinedOutput(); err != nil {
+	out, err := c.CombinedOutput()
+	if err != nil {
 		r.Fatalf("strake %v: %v\n%s", args, err, out)
 	}
+	return string(out)
 }
 
 // listen notes requests that leave the machine, and errors of scripts.

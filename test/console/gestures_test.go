@@ -227,5 +227,8 @@ func (r filesPage) longPressAndUndo() {
 	r.shot("trash-member")
 	r.inDialog("Restore")
 	r.outcome("/home/anna/four is back.")
+	if left := r.value(`document.querySelector('.toast:has(.undo)')?.innerText ?? ''`); left != "" {
+		r.Errorf("after the restore, the page still offers %q", left)
+	}
 	r.see("Nothing is in the trash here.")
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/chromedp/chromedp"
@@ -37,13 +38,19 @@ func TestSafetyOfThreeTiers(t *testing.T) {
 
 	r.do(chromedp.Navigate(r.url+"/#safety"), chromedp.WaitVisible("#token"), chromedp.SendKeys("#token", r.token+"\n"))
 	r.until(`document.querySelector('[data-failure=bucket] .good')?.textContent === 'nothing is lost until drive nas fills up'`)
-	r.lacks("What one failure would lose", "Needs attention", "copies=", "evictable", "--tier")
+	r.lacks("What one failure would lose", "Needs attention", "copies=", "evictable", "--tier", "[[price]]")
 	r.shot("safety-tiers")
+	if out := r.run("status", "--verbose"); !strings.Contains(out, "if the bucket is lost: nothing is lost until drive nas fills up") ||
+		!strings.Contains(out, "if a disk fails: ") || strings.Contains(out, "if a drive fails") {
+		t.Errorf("status does not tell the bucket from the disks:\n%s", out)
+	}
 
 	r.must(os.Rename(nas+"/s", nas+"/away"))
 	r.see("Drive nas is unreachable")
 	r.until(`document.querySelector('.needs').querySelectorAll('li').length === 1 && document.querySelector('.plank.lost').textContent.startsWith('nas')`)
 	r.lacks("What one failure would lose", "copies=", "evictable")
+	r.see("mount another disk or NAS")
+	r.until(`/where PATH is a folder on it\.\s+Open the drive$/.test(document.querySelector('.needs li p').textContent)`)
 	r.shot("safety-tiers-outage")
 	r.quiet()
 }

@@ -87,13 +87,16 @@ export function toast(text, bad, undo) {
   toasts ||= document.body.appendChild(h('div.toasts', { 'aria-live': 'polite' }))
   const one = h('div.toast' + (bad ? '.bad' : ''), h('span', text))
   if (undo) {
-    document.querySelector('.toast:has(.undo)')?.remove() // they would pile up over the list
+    withdrawUndo() // they would pile up over the list
     one.append(undoButton(undo, () => one.remove()))
   }
   toasts.append(one)
   const expire = () => (one.matches(':has(.undo:is(:hover, :focus))') ? setTimeout(expire, 1000) : one.remove())
   setTimeout(expire, Math.max(undo ? undoFor : bad ? 12000 : 4000, 80 * text.length))
 }
+
+// withdrawUndo removes the message that offers Undo, if there is one.
+export const withdrawUndo = () => document.querySelector('.toast:has(.undo)')?.remove()
 
 // undoButton calls close, and then undo.
 /** @param {Action} undo @param {Action} close */

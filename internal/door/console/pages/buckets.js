@@ -6,7 +6,7 @@ const money = (amount, currency) => new Intl.NumberFormat('en', { style: 'curren
 
 /** @param {Api.BucketUse['cost']} c */
 function cost(c) {
-  if (!c) return 'Unknown: give its prices with [[price]] in the configuration.'
+  if (!c) return 'Unknown: Strake has no prices for this bucket. Your provider shows the cost.'
   const [total, storage, downloads, requests] = [c.total, c.storage, c.downloads, c.requests].map(v =>
     money(v, c.currency),
   )

@@ -108,19 +108,32 @@ const remedies = [
   [/^strake (config|network|key)\b/, 'Open Settings', '#settings'],
 ]
 
+// offer returns what stands for a command in a sentence, and for an administrator the link to where it is done.
+/** @param {string} typed */
+function offer(typed) {
+  const [pattern, label, act] = (mayAdmin() && remedies.find(([p]) => p.test(typed))) || []
+  if (!pattern || !act) return { shown: command(typed) }
+  if (typeof act === 'function')
+    return { shown: h('button.inline', { onclick: () => attempt(act), title: typed }, label) }
+  return { shown: command(typed), label, href: pattern.exec(typed)?.[0].replace(pattern, act) }
+}
+
 // remedy is a command, and for an administrator the button that does it or leads to where it is done.
 /** @param {string} typed */
-export function remedy(typed) {
-  const [pattern, label, act] = (mayAdmin() && remedies.find(([p]) => p.test(typed))) || []
-  if (!pattern || !act) return command(typed)
-  if (typeof act === 'function') return h('button.inline', { onclick: () => attempt(act), title: typed }, label)
-  return [command(typed), ' ', h('a.button.inline', { href: pattern.exec(typed)?.[0].replace(pattern, act) }, label)]
-}
+export const remedy = typed => withLinks([offer(typed)])
 
 // withCommands sets what stands in quotes and is a command of ours as one.
 /** @param {string} text */
-export function withCommands(text) {
-  return text
-    .split(/('strake (?:\\.|"(?:\\.|[^"\\])*"|\$'(?:\\.|[^'\\])*'|[^'"\\])+')/)
-    .map(part => (part.startsWith("'strake ") ? remedy(part.slice(1, -1)) : part))
+export const withCommands = text =>
+  withLinks(
+    text
+      .split(/('strake (?:\\.|"(?:\\.|[^"\\])*"|\$'(?:\\.|[^'\\])*'|[^'"\\])+')/)
+      .map(part => (part.startsWith("'strake ") ? offer(part.slice(1, -1)) : { shown: part })),
+  )
+
+// withLinks puts the links after the text, where they interrupt no sentence, and each only once.
+/** @param {{ shown: Part, label?: string, href?: string }[]} parts */
+function withLinks(parts) {
+  const links = parts.filter((p, n) => p.href && parts.findIndex(o => o.href === p.href) === n)
+  return [parts.map(p => p.shown), links.map(({ href, label }) => [' ', h('a.button.inline', { href }, label)])]
 }

@@ -1,7 +1,7 @@
 // Restores from the trash, and the report of what did not come back.
 import { h, count } from './dom.js'
 import { post } from './api.js'
-import { toast } from './ask.js'
+import { toast, withdrawUndo } from './ask.js'
 
 const idsPerRequest = 1000
 /** @type {Record<string, string>} */
@@ -35,6 +35,7 @@ export async function restore(volume, ids, single) {
     )
   /** @param {'entries' | 'missing' | 'left'} key */
   const sum = key => results.reduce((n, r) => n + (r[key] ?? 0), 0)
+  if (results.length) withdrawUndo() // it is for the last action, which this is now
   const restored = count(sum('entries'), 'item') + ' restored.'
   if (!error && !sum('missing') && !sum('left')) return toast(single ? results[0].path + ' is back.' : restored)
 
