@@ -2,13 +2,17 @@ package httpdoor
 
 import (
 	"bufio"
+	"bytes"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"strconv"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
 // stagedListener notes whether a server has half-closed one of its connections.
@@ -68,5 +72,26 @@ func TestRefusedUploadIsClosedInStages(t *testing.T) {
 	put(2<<20, http.StatusInsufficientStorage)
 	if _, err := io.ReadAll(in); err != nil || !l.halfClosed.Load() {
 		t.Errorf("the connection ended with %v; half-closed first: %t", err, l.halfClosed.Load())
+	}
+}
+
+// Over HTTP/2, only the answer to a large upload that was left unread is sent ahead of the stream's end.
+func TestRefusedStreamLingers(t *testing.T) {
+	for _, c := range []struct {
+		length, read int64
+		want         time.Duration
+	}{{1 << 20, 0, streamLinger}, {1 << 20, 1 << 19, streamLinger}, {1 << 20, 1 << 20, 0}, {100, 0, 0}} {
+		synctest.Test(t, func(t *testing.T) {
+			w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), http.MethodPut, "/", bytes.NewReader(make([]byte, c.length)))
+			r.ProtoMajor = 2
+			start := time.Now()
+			lingerOnRefusal(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				io.CopyN(io.Discard, r.Body, c.read)
+				w.WriteHeader(http.StatusInsufficientStorage)
+			})).ServeHTTP(w, r)
+			if waited := time.Since(start); waited != c.want || w.Flushed != (c.want > 0) {
+				t.Errorf("%d of %d bytes read: waited %v, flushed %t; want %v", c.read, c.length, waited, w.Flushed, c.want)
+			}
+		})
 	}
 }
