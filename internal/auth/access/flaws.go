@@ -99,7 +99,7 @@ func (c *Checker) directoriesWithPolicy(ctx context.Context) (names []string, er
 	if err != nil {
 		return nil, err
 	}
-	root, err := fs.OpenDir(ctx, fsapi.Root, fsapi.RootIno)
+	root, err := fs.OpenDir(ctx, &fsapi.Cred{NoAtime: true}, fsapi.RootIno)
 	if err != nil {
 		return nil, err
 	}
