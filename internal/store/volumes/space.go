@@ -291,7 +291,7 @@ func (s *Space) round(ctx context.Context, r local.RoomRequest) error {
 		return fsapi.Errorf(fsapi.Busy, "the space of deleted data cannot be freed yet ('strake gc' says why)")
 	}
 	if r.KeepHistory {
-		return errExhausted
+		return s.exhausted(ctx)
 	}
 	// These go last, because they may be acknowledged data. An error leaves the store full, which is what the writer must hear.
 	if freed, _ := s.o.Upkeep.Space.FreeCrashLeftovers(ctx); freed {

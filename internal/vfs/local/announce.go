@@ -85,6 +85,6 @@ func (s *freeSpaceCache) checkAnnounced(ctx context.Context, adm *admission, n *
 	if err != nil || failed != nil || float64(w.length-written)*ratio <= float64(free.MinCopies) {
 		return nil
 	}
-	return fsapi.Errorf(fsapi.NoSpace, "%s do not fit, because the store has room for only %s: delete something, or add a drive",
+	return fsapi.Errorf(fsapi.NoSpace, "%s do not fit, because the drives have room for only %s: delete something, or add a drive",
 		units.FormatSize(w.length), units.FormatSize(max(w.offered, free.MinCopies)))
 }

@@ -469,7 +469,7 @@ func (s *freeSpaceCache) reserve(ctx context.Context, fs *admission, n *node, gr
 					return nil
 				}
 			}
-			return cmp.Or(tooLarge, fsapi.Errorf(fsapi.NoSpace, "%w (%v)", full, why))
+			return fsapi.Errorf(fsapi.NoSpace, "%w (%v)", cmp.Or(tooLarge, full), why)
 		}
 	}
 	return full
