@@ -68,21 +68,25 @@ func tree(w io.Writer, root string) error {
 	})
 }
 
-// walk is filepath.WalkDir that also enters the old versions of a bucket, which mounts do not list.
+// walk is filepath.WalkDir that also enters the old versions and unfinished uploads of a bucket, which mounts do not list.
 func walk(root string, fn func(path string, d fs.DirEntry) error) error {
-	const versions = ".s3~versions"
+	hidden := []string{".s3~uploads", ".s3~versions"}
 	return filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return err
-		case d.IsDir() && d.Name() == versions && path != root:
+		case d.IsDir() && slices.Contains(hidden, d.Name()) && path != root:
 			return fs.SkipDir
 		}
 		if err := fn(path, d); err != nil || !d.IsDir() {
 			return err
 		}
-		if info, err := os.Lstat(path + "/" + versions); err == nil && info.IsDir() {
-			return walk(path+"/"+versions, fn)
+		for _, name := range hidden {
+			if info, err := os.Lstat(path + "/" + name); err == nil && info.IsDir() {
+				if err := walk(path+"/"+name, fn); err != nil {
+					return err
+				}
+			}
 		}
 		return nil
 	})
