@@ -75,7 +75,7 @@ func TestKeysOfTheConnection(t *testing.T) {
 
 	r.denyIf("s3:*Object", "NumericLessThan", "s3:TlsVersion", "1.3")
 	for version, want := range map[uint16]int{tls.VersionTLS12: 403, tls.VersionTLS13: 200} {
-		req := httptest.NewRequest("GET", "/box/k", nil)
+		req := httptest.NewRequest(http.MethodGet, "/box/k", nil)
 		req.TLS = &tls.ConnectionState{Version: version}
 		send(req, want)
 	}
@@ -85,7 +85,7 @@ func TestKeysOfTheConnection(t *testing.T) {
 	must(t, err)
 	for limit, want := range map[string]int{"0": 403, "600000": 200} {
 		r.denyIf("s3:GetObject", "NumericGreaterThanEquals", "s3:signatureAge", limit)
-		send(httptest.NewRequest("GET", signed.URL, nil), want)
+		send(httptest.NewRequest(http.MethodGet, signed.URL, nil), want)
 	}
 
 	r.denyIf("s3:PutObject", "StringLike", "aws:Referer", "https://bad.example/*")
@@ -95,7 +95,7 @@ func TestKeysOfTheConnection(t *testing.T) {
 	file, _ := form.CreateFormFile("file", "f")
 	io.WriteString(file, "other")
 	form.Close()
-	req := httptest.NewRequest("POST", "/box", &body)
+	req := httptest.NewRequest(http.MethodPost, "/box", &body)
 	req.Header = http.Header{"Content-Type": {form.FormDataContentType()}, "Referer": {"https://bad.example/page"}}
 	send(req, 403)
 }

@@ -188,7 +188,7 @@ func (d *deliverer) send(ctx context.Context, a deferral) error {
 // permanentRefusals returns those of the joined errors of recipients that are not temporary, or nil.
 func permanentRefusals(err error) error {
 	all := []error{err}
-	if joined, ok := err.(interface{ Unwrap() []error }); ok { //nolint:errorlint // only the outermost list is of recipients
+	if joined, ok := err.(interface{ Unwrap() []error }); ok { // only the outermost list is of recipients
 		all = slices.Clone(joined.Unwrap())
 	}
 	return errors.Join(slices.DeleteFunc(all, func(err error) bool { return replyClass(err) == 4 })...)
