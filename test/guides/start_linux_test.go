@@ -175,6 +175,7 @@ func TestPeople(t *testing.T) {
 	m.run(p.sh("Revoke access") + "test -d /srv/strake/home/ben")
 	m.run(p.sh("Limit a token to a directory"))
 	m.run(p.sh("File permissions"))
+	m.run(p.sh("File permissions")+"strake put scan.pdf /inbox/new.pdf; getfacl -ne /srv/strake/inbox/new.pdf | grep user:1000", "effective:rw-")
 	p.skip("Sign in with another service", "it needs an issuer; internal/auth/oidc has one")
 }
 
