@@ -149,11 +149,12 @@ func TestSnapshotsGiveWay(t *testing.T) {
 	harness.Eventually(t, "only the kept snapshots hold space", func() error {
 		f.as("", 200, "", setSchedule, "{}") // runs a round at once
 		left := f.snapshots()
-		if !slices.Contains(all, left[0]) || !slices.Equal(left[:7], all[slices.Index(all, left[0]):][:7]) {
-			t.Fatalf("of %q, %q are left: want the newest, and at least 7", all, left)
+		const kept = 8 // a week, and the one that fits in the floor, a tenth of the quota
+		if len(left) < kept || !slices.Contains(all, left[0]) || !slices.Equal(left[:kept], all[slices.Index(all, left[0]):][:kept]) {
+			t.Fatalf("of %q, %q are left: want the newest, and at least %d", all, left, kept)
 		}
 		status := strings.Join(answer[api.Status](f, "", "GET /v1/status", "").Problems, "\n")
-		if !strings.Contains(status, "They are not deleted for space") || !strings.Contains(status, "deleted early: 3 with") {
+		if !strings.Contains(status, "They are not deleted for space") || !strings.Contains(status, "deleted early: 2 with") {
 			return fmt.Errorf("%q are left, and the problems are %s", left, status)
 		}
 		return nil
