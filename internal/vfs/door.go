@@ -15,7 +15,7 @@ import (
 // S3 versioning can move two kinds of directories without a Change, so no caller gets them from a cache:
 // VersionsName, and a deleted directory that is kept for its noncurrent versions, which has a nonzero Rdev.
 func Cacheable(c *fsapi.Cred, name string, a *fsapi.Attr, err error) bool {
-	if name == VersionsName { // listings leave it out, so that a complete one does not prove it missing either
+	if name == VersionsName || name == UploadsName && err != nil { // listings leave both out, so a complete one does not prove them missing
 		return false
 	}
 	if err != nil || a.Type != fsapi.TypeDirectory {
