@@ -31,7 +31,7 @@ func TestPassOn(t *testing.T) {
 		return (&net.Dialer{}).DialContext(ctx, "tcp", passed.Addr().String())
 	}, slog.New(slog.DiscardHandler))
 
-	for scheme, want := range map[string]string{"http": "{192.0.2.1 false}", "https": "{192.0.2.1 true}"} {
+	for scheme, want := range map[string]string{"http": "{192.0.2.1 false }", "https": "{192.0.2.1 true 1.2}"} {
 		r := httptest.NewRequestWithContext(t.Context(), http.MethodPut, scheme+"://nas:1/a%2Fb//c?x=1;y", strings.NewReader("text"))
 		r.Header = http.Header{clientHeader: {"127.0.0.1:1"}, secureHeader: {"true"}, "X-Forwarded-For": {"10.0.0.1"}, "Te": {"gzip"}}
 		w := httptest.NewRecorder()
@@ -49,7 +49,7 @@ func TestPassOn(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer resp.Body.Close()
-	if got, _ := io.ReadAll(resp.Body); !strings.HasPrefix(string(got), "{127.0.0.1 false}") {
+	if got, _ := io.ReadAll(resp.Body); !strings.HasPrefix(string(got), "{127.0.0.1 false }") {
 		t.Errorf("got %q", got)
 	}
 }
