@@ -125,6 +125,7 @@ func TestHungDriveBlocksNoCaller(t *testing.T) {
 	// It comes back.
 	m.hangs.Store(nil)
 	close(m.back)
+	m.clock.on.Store(false) // a probe that times out would show the drive as suspect
 	harness.Eventually(t, "the drive is online", func() error {
 		d, err := n.show(ctx, "hasty") // opens it, unless the first attempt still holds its lock
 		if err == nil && d.State != "online" {
@@ -132,7 +133,6 @@ func TestHungDriveBlocksNoCaller(t *testing.T) {
 		}
 		return err
 	})
-	m.clock.on.Store(false)
 	harness.Eventually(t, "the hung attempt to add a drive is over", func() error {
 		_, err := n.Add(ctx, api.DriveAdd{Name: "third", Path: filepath.Join(root, "nas", "third")})
 		return err
