@@ -120,13 +120,8 @@ func (s *smallStore) wantRoom(mib int) {
 
 func (s *smallStore) wantTrash(want ...string) {
 	s.t.Helper()
-	list, _, err := s.vol.Trash(s.t.Context(), 0)
-	var got []string
-	for _, e := range list {
-		got = append(got, e.Name)
-	}
-	if err != nil || !slices.Equal(got, want) {
-		s.t.Errorf("the trash has %q, want %q: %v", got, want, err)
+	if got := s.trashNames(); !slices.Equal(got, want) {
+		s.t.Errorf("the trash has %q, want %q", got, want)
 	}
 }
 

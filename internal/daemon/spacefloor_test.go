@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/door/httpdoor"
@@ -19,10 +21,13 @@ import (
 )
 
 // deleteFolder makes a folder with files of 1 MiB that are named by letters, and deletes it.
-func (s *smallStore) deleteFolder(dir, files string) {
+func (s *smallStore) deleteFolder(dir, files string) { s.deleteFolderOf(dir, files, 1<<20) }
+
+// deleteFolderOf is deleteFolder for files of up to 1 MiB.
+func (s *smallStore) deleteFolderOf(dir, files string, size int) {
 	build, remove := []vfs.Op{{Kind: vfs.OpMkdir, Path: dir}}, []vfs.Op{}
 	for _, name := range strings.Split(files, "") {
-		s.must(s.put(name, "", randomMiB(1)))
+		s.must(s.put(name, "", randomMiB(1)[:size]))
 		build = append(build, vfs.Op{Kind: vfs.OpRename, Path: name, To: dir + "/" + name})
 		remove = append(remove, vfs.Op{Kind: vfs.OpRemove, Path: dir + "/" + name})
 	}
@@ -62,37 +67,96 @@ func TestSpaceOfNewestTrashIsKept(t *testing.T) {
 	}
 }
 
+func (s *smallStore) trashNames() (names []string) {
+	list, _, err := s.vol.Trash(s.t.Context(), 0)
+	s.must(err)
+	for _, e := range list {
+		names = append(names, e.Name)
+	}
+	return names
+}
+
+// fillUntilTrashShrinks writes files of 1 MiB until the trash gives way.
+func (s *smallStore) fillUntilTrashShrinks() {
+	for before := len(s.trashNames()); len(s.trashNames()) == before; {
+		s.files++
+		s.must(s.put(fmt.Sprint(s.files), "", randomMiB(1)))
+	}
+}
+
+// Each deletion would fit into the floor alone, and the older is more than a write needs.
 func TestSpaceIsGivenUpInWholeDeletions(t *testing.T) {
+	larger := func(c *config.Config) { c.Drives[0].Quota = 96 << 20 }
 	t.Run("drives", func(t *testing.T) {
-		s := openSmallStore(t, "copies=hot:1", true)
-		s.deleteFolder("old", "abcde")
-		s.deleteFolder("new", "fgh")
-		s.fill(8, "")
-		s.wantTrash("f", "g", "h", "new")
+		s := openSmallStore(t, "copies=hot:1", true, larger)
+		s.deleteFolder("old", "abcdefghi")
+		s.deleteFolder("new", "jk")
+		s.fillUntilTrashShrinks()
+		s.wantTrash("j", "k", "new")
 	})
 	t.Run("selection", func(t *testing.T) {
-		s := openSmallStore(t, "copies=hot:1", true)
-		for i, name := range strings.Split("abcdefgh", "") {
+		s := openSmallStore(t, "copies=hot:1", true, larger)
+		for i, name := range strings.Split("abcdefghijk", "") {
 			s.must(s.put(name, "", randomMiB(1)))
-			s.must(s.vol.Unlink(t.Context(), &fsapi.Cred{Deletion: uint64(1 + i/5)}, fsapi.RootIno, name))
+			s.must(s.vol.Unlink(t.Context(), &fsapi.Cred{Deletion: uint64(1 + i/9)}, fsapi.RootIno, name))
 		}
-		s.fill(8, "")
-		s.wantTrash("f", "g", "h")
+		s.fillUntilTrashShrinks()
+		s.wantTrash("j", "k")
 	})
 	t.Run("quota", func(t *testing.T) {
 		s := openSmallStore(t, "copies=cold:1", true)
 		s.must(s.vol.SetQuota(t.Context(), fsapi.Root, fsapi.RootIno, local.Quota{Bytes: 11 << 20}))
-		s.deleteFolder("old", "abcd")
+		s.deleteFolderOf("old", "abcd", 256<<10)
 		s.deleteFolder("new", "e")
 		s.wantFree(10 + 1) // exactly 10
-		s.fill(7, "")
+		s.fillUntilTrashShrinks()
 		s.wantTrash("e", "new")
-		s.fill(3, "")
 		if err := s.put("more", "", randomMiB(1)); !errors.Is(err, fsapi.Quota) {
 			t.Errorf("writing into the floor: %v", err)
 		}
 		s.wantTrash("e", "new")
 	})
+}
+
+// The floor holds three files. A larger deletion loses what the writes need, and keeps the room that the other deletions
+// leave, also once its rest is smaller than the floor.
+func TestLargeDeletionGivesWayFileByFile(t *testing.T) {
+	const size = 38 << 20
+	for rules, quota := range map[string]int64{"copies=hot:1": 0, "copies=cold:1": size} {
+		t.Run(rules, func(t *testing.T) {
+			s := openSmallStore(t, rules, true, func(c *config.Config) { c.Drives[0].Quota = size })
+			s.must(s.vol.SetQuota(t.Context(), fsapi.Root, fsapi.RootIno, local.Quota{Bytes: quota}))
+			s.deleteFolder("photos", "abcdefghijkl")
+			s.deleteFolder("notes", "m")
+			s.wantFree(35 + quota/size) // exactly 35 under the quota
+
+			s.fillUntilTrashShrinks()
+			if left := s.trashNames(); !slices.Contains(left, "f") {
+				t.Errorf("one write has left only %q", left)
+			}
+			for err := error(nil); !errors.Is(err, fsapi.NoSpace) && !errors.Is(err, fsapi.Quota); s.files++ {
+				s.must(err)
+				err = s.put(fmt.Sprint("more", s.files), "", randomMiB(1))
+			}
+			s.wantTrash("k", "l", "photos", "m", "notes")
+
+			s.must(s.vol.SetQuota(t.Context(), fsapi.Root, fsapi.RootIno, local.Quota{}))
+			r, err := s.vol.Undelete(t.Context(), fsapi.Root, local.Undelete{Path: "photos"})
+			if err != nil || r.Entries != 3 || r.Missing.Count != 10 {
+				t.Errorf("the restore reports %+v, %v", r, err)
+			}
+		})
+	}
+}
+
+func TestLargeDeletionGivesWayToQuotaOfInodes(t *testing.T) {
+	s := openSmallStore(t, "copies=hot:1", true)
+	s.must(s.vol.SetQuota(t.Context(), fsapi.Root, fsapi.RootIno, local.Quota{Inodes: 20}))
+	s.deleteFolderOf("photos", "abcdefghijkl", 4096)
+	s.fill(9, "")
+	if left := s.trashNames(); slices.Contains(left, "a") || !slices.Contains(left, "d") {
+		t.Errorf("the last new files have left %q", left)
+	}
 }
 
 func TestSpaceIsNotGivenUpForUploadThatCannotFit(t *testing.T) {

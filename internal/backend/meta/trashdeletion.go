@@ -126,3 +126,35 @@ func (f *DeletionFinder) Older(tx *Tx, i *TrashIterator) (list []TrashedInode, e
 	}
 	return list, nil
 }
+
+// IncompleteDeletions knows the deletions of a volume that have lost a part early.
+type IncompleteDeletions struct {
+	lastLost map[DeletionID]time.Time // the newest removal that has left the trash
+}
+
+// FindIncompleteDeletions reads all records of evictions (see Evicted).
+func FindIncompleteDeletions(tx *Tx) (IncompleteDeletions, error) {
+	d := IncompleteDeletions{map[DeletionID]time.Time{}}
+	note := func(id DeletionID, at time.Time) {
+		if at.After(d.lastLost[id]) {
+			d.lastLost[id] = at
+		}
+	}
+	_, err := Evictions(tx, func(r *Evicted) bool {
+		if r.Deletion != 0 {
+			note(DeletionID{Selection: r.Deletion}, r.Newest)
+			return false
+		}
+		for _, dir := range r.Dirs {
+			note(DeletionID{Top: dir}, r.Newest)
+		}
+		return false
+	})
+	return d, err
+}
+
+// Has reports whether a deletion has lost a part. ended is TrashedInode.Ended of any of its inodes.
+func (d IncompleteDeletions) Has(id DeletionID, ended time.Time) bool {
+	last, ok := d.lastLost[id]
+	return ok && (id.Selection != 0 || ended.Sub(last) <= DeletionSpan)
+}

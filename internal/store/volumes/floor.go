@@ -25,6 +25,11 @@ const floorDivisor = 10
 // floorScale returns the share of the floor that bytes with these copies take: 1 is all of it.
 type floorScale func(ctx context.Context, copies []policy.Copy, bytes int64) (float64, error)
 
+// weigh returns the argument of local.Deleted.PurgeWhole with which only a deletion that fits into the floor goes whole.
+func (scale floorScale) weigh(ctx context.Context) func(*meta.TrashedInode) (float64, error) {
+	return func(t *meta.TrashedInode) (float64, error) { return scale(ctx, t.Copies, t.Used) }
+}
+
 // storeScale measures data against the tiers that hold it, so that a large bucket does not let the floor fill a small disk.
 // Not for concurrent use.
 func (s *Space) storeScale() floorScale {
@@ -64,8 +69,9 @@ type deletionKey struct {
 }
 
 // trashFloor tells which deletions were in the floor at one time: the newest, for as long as they fit. One that is larger
-// than the whole floor is passed over, so that deleting a failed copy does not push out the others. Replaced content gets
-// the room that deletions leave. Not for concurrent use.
+// than the whole floor is passed over, so that deleting a failed copy does not push out the others. The room that they leave
+// goes to the last files of the newest deletion that gives way file by file, and then to replaced content. Not for
+// concurrent use.
 type trashFloor struct {
 	scale floorScale
 	at    time.Time
@@ -78,20 +84,43 @@ type trashFloor struct {
 	decided map[deletionKey]bool // the other deletions in the floor, and the single files that are too large
 	room    float64              // the share that is left
 	bytes   map[fsapi.VolumeID]int64
+
+	// One deletion can be in the floor in part: with the inodes that were deleted after splitAt.
+	split   deletionKey
+	splitAt time.Time
+}
+
+// floorPart is a run of inodes that the floor takes or leaves together.
+type floorPart struct {
+	newest time.Time
+	share  float64
+	bytes  int64
 }
 
 // floorCandidate is a deletion, or a run of small single files.
 type floorCandidate struct {
+	floorPart
 	key      deletionKey
 	alone    bool
 	replaced bool
-	early    bool // it was found before the floor was full
-	newest   time.Time
-	share    float64
-	bytes    int64
+	early    bool        // it was found before the floor was full
+	ended    time.Time   // as in meta.TrashedInode
+	parts    []floorPart // of a deletion, newest first, until they exceed the floor
 }
 
-// maxRunShare is the share up to which single files are counted together, to bound the memory.
+// add counts the next older inode.
+func (c *floorCandidate) add(t *meta.TrashedInode, share float64) {
+	if !c.alone && c.share <= 1 {
+		if len(c.parts) == 0 || c.parts[len(c.parts)-1].share+share > maxRunShare {
+			c.parts = append(c.parts, floorPart{newest: t.Deleted})
+		}
+		last := &c.parts[len(c.parts)-1]
+		last.share, last.bytes = last.share+share, last.bytes+t.Used
+	}
+	c.share, c.bytes = c.share+share, c.bytes+t.Used
+}
+
+// maxRunShare is the share up to which files are counted together, to bound the memory.
 const maxRunShare = 1.0 / 1024
 
 // measureFloor reads the trash of some volumes from its newest entry, until the floor is full.
@@ -116,7 +145,7 @@ func (s *Space) measureFloor(ctx context.Context, vols []*Volume, scale floorSca
 		if t.IsAlone() && run != nil && run.key.vol == vol && run.share+share <= maxRunShare {
 			c = run
 		} else if c == nil {
-			c = &floorCandidate{key: key, alone: t.IsAlone(), replaced: t.Replaced, early: sum <= 1, newest: t.Deleted}
+			c = &floorCandidate{floorPart: floorPart{newest: t.Deleted}, key: key, alone: t.IsAlone(), replaced: t.Replaced, early: sum <= 1, ended: t.Ended}
 			if list, runs[c.replaced] = append(list, c), c; !c.alone {
 				byKey[key], runs[c.replaced] = c, nil
 			}
@@ -124,7 +153,7 @@ func (s *Space) measureFloor(ctx context.Context, vols []*Volume, scale floorSca
 		if c.share <= 1 && !c.replaced {
 			sum -= c.share
 		}
-		if c.share, c.bytes = c.share+share, c.bytes+t.Used; c.share <= 1 && !c.replaced {
+		if c.add(t, share); c.share <= 1 && !c.replaced {
 			sum += c.share
 		}
 		if f.oldest = t.Deleted; c.early && !c.alone {
@@ -132,22 +161,44 @@ func (s *Space) measureFloor(ctx context.Context, vols []*Volume, scale floorSca
 		}
 		return true, err
 	})
-	f.admit(list, false)
-	f.admit(list, true)
+	if err != nil {
+		return nil, err
+	}
+	tooLarge, next := f.admit(list, false)
+	if tooLarge != nil {
+		f.admitPart(tooLarge)
+	} else if next != nil && !next.alone { // it may have been too large, until it gave way
+		incomplete, err := s.isIncomplete(ctx, next)
+		if err != nil {
+			return nil, err
+		}
+		if incomplete {
+			f.admitPart(next)
+		}
+	}
+	if next != nil {
+		f.room = 0
+	}
+	if _, next := f.admit(list, true); next != nil {
+		f.room = 0
+	}
 	f.took = s.o.Clock.Now().Sub(f.at).Abs()
-	return f, err
+	return f, nil
 }
 
-// admit puts the candidates of one kind into the floor, for as long as they fit.
-func (f *trashFloor) admit(list []*floorCandidate, replaced bool) {
+// admit puts the candidates of one kind into the floor, for as long as they fit. It returns the newest folder or selection
+// that it has passed over, and the candidate at which it has stopped. Either may be nil.
+func (f *trashFloor) admit(list []*floorCandidate, replaced bool) (tooLarge, next *floorCandidate) {
 	for _, c := range list {
 		switch {
 		case c.replaced != replaced:
 		case c.share > 1:
-			f.decided[c.key] = false
+			if f.decided[c.key] = false; tooLarge == nil && !c.alone {
+				tooLarge = c
+			}
 		case c.share > f.room:
-			f.cutoff[replaced], f.room = c.newest, 0
-			return
+			f.cutoff[replaced] = c.newest
+			return tooLarge, c
 		default:
 			f.bytes[c.key.vol] += c.bytes
 			if f.room -= c.share; !c.alone {
@@ -155,6 +206,29 @@ func (f *trashFloor) admit(list []*floorCandidate, replaced bool) {
 			}
 		}
 	}
+	return tooLarge, nil
+}
+
+// admitPart puts the newest inodes of a deletion into the floor, for as long as they fit.
+func (f *trashFloor) admitPart(c *floorCandidate) {
+	f.split = c.key
+	for _, part := range c.parts {
+		if f.splitAt = part.newest; part.share > f.room {
+			return
+		}
+		f.room -= part.share
+		f.bytes[c.key.vol] += part.bytes
+	}
+}
+
+// isIncomplete reports whether a deletion has lost a part already.
+func (s *Space) isIncomplete(ctx context.Context, c *floorCandidate) (incomplete bool, err error) {
+	err = s.o.Meta.View(ctx, c.key.vol, func(tx *meta.Tx) error {
+		all, err := meta.FindIncompleteDeletions(tx)
+		incomplete = all.Has(c.key.DeletionID, c.ended)
+		return err
+	})
+	return incomplete, IgnoreNotExist(err)
 }
 
 // eachNewest calls fn for the inodes in the trash of some volumes, newest first, until it returns false.
@@ -203,7 +277,11 @@ func (f *trashFloor) has(ctx context.Context, c *trashCursor, estimate bool) (bo
 	if err != nil {
 		return true, IgnoreNotExist(err)
 	}
-	if in, ok := f.decided[deletionKey{c.Volume, t.Deletion}]; ok {
+	key := deletionKey{c.Volume, t.Deletion}
+	if key == f.split {
+		return t.Deleted.After(f.splitAt), nil
+	}
+	if in, ok := f.decided[key]; ok {
 		return in, nil
 	}
 	if !t.Ended.After(f.at) || !t.Ended.After(f.newest[c.Volume]) {

@@ -187,7 +187,7 @@ func (s *Space) freeTrashBeyond(ctx context.Context, sh *shortage, vols []*Volum
 		chosen[h.v] = append(chosen[h.v], h.ino)
 	}
 	for v, list := range chosen {
-		n, failed := local.Deleted{FS: v.Local}.PurgeWhole(ctx, list)
+		n, failed := local.Deleted{FS: v.Local}.PurgeWhole(ctx, list, floor.scale.weigh(ctx))
 		if err = cmp.Or(err, failed); n > 0 {
 			freed, err = true, cmp.Or(err, s.noteTrash(ctx, v, n))
 		}
@@ -219,7 +219,11 @@ func (q *quotaPurger) purge(ctx context.Context, amount, limit int64, dryRun boo
 		if err != nil || dryRun {
 			return err
 		}
-		n, err := local.Deleted{FS: v.Local}.PurgeWhole(ctx, list)
+		weigh := quotaScale(limit).weigh(ctx)
+		if q.inodes {
+			weigh = func(*meta.TrashedInode) (float64, error) { return floorDivisor / float64(limit), nil }
+		}
+		n, err := local.Deleted{FS: v.Local}.PurgeWhole(ctx, list, weigh)
 		return cmp.Or(err, s.noteTrash(ctx, v, n))
 	})
 	if errors.Is(err, errExhausted) || errors.Is(err, fsapi.Busy) {

@@ -12,11 +12,14 @@ import (
 // This file takes whole deletions out of the trash early, so that a deleted folder is complete or absent.
 
 // PurgeWhole is Purge for the deletions to which some inodes belong.
-func (d Deleted) PurgeWhole(ctx context.Context, inos []fsapi.Ino) (int, error) {
+//
+// A small write must not cost a large deletion. So if the weights of a deletion's inodes add up to more than 1, or if it is
+// incomplete already, it loses only the inodes that are listed.
+func (d Deleted) PurgeWhole(ctx context.Context, inos []fsapi.Ino, weigh func(*meta.TrashedInode) (float64, error)) (int, error) {
 	r := &d.FS.reclaimer
 	list, err := r.describeTrashed(ctx, inos)
 	if err == nil {
-		list, err = r.completeDeletions(ctx, list)
+		list, err = r.completeDeletions(ctx, list, weigh)
 	}
 	if err != nil {
 		return 0, err
@@ -48,7 +51,7 @@ func (r *reclaimer) describeTrashed(ctx context.Context, inos []fsapi.Ino) (list
 }
 
 // eachTrashedUntil calls fn for the inodes that were deleted no later than a time, newest first, until it returns false.
-func (r *reclaimer) eachTrashedUntil(ctx context.Context, until time.Time, fn func(*meta.TrashedInode) bool) error {
+func (r *reclaimer) eachTrashedUntil(ctx context.Context, until time.Time, fn func(*meta.TrashedInode) (bool, error)) error {
 	var finder meta.DeletionFinder
 	var cursor meta.TrashIterator
 	for cursor.StartAt(until); ; {
@@ -61,41 +64,73 @@ func (r *reclaimer) eachTrashedUntil(ctx context.Context, until time.Time, fn fu
 			return err
 		}
 		for i := range page {
-			if !fn(&page[i]) {
-				return nil
+			if more, err := fn(&page[i]); !more || err != nil {
+				return err
 			}
 		}
 	}
 }
 
-// completeDeletions returns all inodes of the deletions to which some belong.
-func (r *reclaimer) completeDeletions(ctx context.Context, some []meta.TrashedInode) (all []meta.TrashedInode, _ error) {
+// wholeDeletion is what completeDeletions has found of a deletion.
+type wholeDeletion struct {
+	inodes []meta.TrashedInode
+	weight float64
+}
+
+// completeDeletions returns some, with the other inodes of those deletions that PurgeWhole takes whole.
+func (r *reclaimer) completeDeletions(ctx context.Context, some []meta.TrashedInode, weigh func(*meta.TrashedInode) (float64, error)) ([]meta.TrashedInode, error) {
+	if !slices.ContainsFunc(some, func(t meta.TrashedInode) bool { return !t.IsAlone() }) {
+		return some, nil
+	}
+	var incomplete meta.IncompleteDeletions
+	err := r.view(ctx, func(tx *meta.Tx) (err error) {
+		incomplete, err = meta.FindIncompleteDeletions(tx)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+
 	var first, last time.Time
-	wanted := map[meta.DeletionID]bool{}
+	whole := map[meta.DeletionID]*wholeDeletion{}
 	for _, t := range some {
-		if t.IsAlone() {
-			all = append(all, t)
+		if t.IsAlone() || incomplete.Has(t.Deletion, t.Ended) {
 			continue
 		}
-		if len(wanted) == 0 || t.Deleted.Before(first) {
+		if len(whole) == 0 || t.Deleted.Before(first) {
 			first = t.Deleted
 		}
-		if wanted[t.Deletion], last = true, maxTime(last, t.Ended); t.Deletion.Selection != 0 {
+		if whole[t.Deletion], last = new(wholeDeletion), maxTime(last, t.Ended); t.Deletion.Selection != 0 {
 			last = maxTime(last, t.Ended.Add(meta.DeletionSpan))
 		}
 	}
-	if len(wanted) == 0 {
-		return all, nil
+	if len(whole) == 0 {
+		return some, nil
 	}
-	err := r.eachTrashedUntil(ctx, last, func(t *meta.TrashedInode) bool {
-		if wanted[t.Deletion] {
-			if all = append(all, *t); t.Deleted.Before(first) {
+	err = r.eachTrashedUntil(ctx, last, func(t *meta.TrashedInode) (bool, error) {
+		if d := whole[t.Deletion]; d != nil {
+			weight, err := weigh(t)
+			if err != nil {
+				return false, err
+			}
+			if d.inodes, d.weight = append(d.inodes, *t), d.weight+weight; d.weight > 1 {
+				delete(whole, t.Deletion)
+			}
+			if t.Deleted.Before(first) {
 				first = t.Deleted
 			}
 		}
-		return first.Sub(t.Deleted) <= meta.DeletionSpan
+		return len(whole) > 0 && first.Sub(t.Deleted) <= meta.DeletionSpan, nil
 	})
-	return all, err
+	if err != nil {
+		return nil, err
+	}
+
+	all := slices.DeleteFunc(some, func(t meta.TrashedInode) bool { return whole[t.Deletion] != nil })
+	for _, d := range whole {
+		all = append(all, d.inodes...)
+	}
+	return all, nil
 }
 
 // purgeFilesThenDirs passes inodes to purge, and returns how many it has purged. A directory stays if it is the way to an entry
@@ -118,11 +153,11 @@ func (r *reclaimer) purgeFilesThenDirs(ctx context.Context, list []meta.TrashedI
 	if err != nil || len(dirs) == 0 {
 		return n, err
 	}
-	err = r.eachTrashedUntil(ctx, last, func(t *meta.TrashedInode) bool {
+	err = r.eachTrashedUntil(ctx, last, func(t *meta.TrashedInode) (bool, error) {
 		for dir := dirs[t.Parent]; dirs[t.Ino] == nil && dir != nil; dir = dirs[dir.Parent] {
 			delete(dirs, dir.Ino)
 		}
-		return !t.Deleted.Before(born)
+		return !t.Deleted.Before(born), nil
 	})
 	if err == nil {
 		_, err = r.purgeRemovedLinks(ctx, func(e *TrashEntry) bool { return dirs[e.Parent] != nil })
