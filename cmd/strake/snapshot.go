@@ -158,16 +158,19 @@ type snapshotRestoreCmd struct {
 	Volume string `help:"Volume." short:"V"`
 
 	RemoveMissing bool `help:"Remove the path if the snapshot does not have it."`
+	Yes           bool `help:"Do not ask on a terminal before restoring the whole volume." short:"y"`
 }
 
 func (*snapshotRestoreCmd) Validate(k *kong.Context) error { return refuseEmptyPath(k) }
 
 func (c *snapshotRestoreCmd) Run(g *globals) error {
 	req := api.SnapshotRestore{Volume: c.Volume, Name: c.Name, Path: c.Path, To: c.To, RemoveMissing: c.RemoveMissing}
-	if c.To == "" {
+	if c.To == "" && !c.Yes {
 		if err := g.confirmOmitted(c.Volume, c.Path, "Restore everybody's files?"); err != nil {
 			return err
 		}
+	}
+	if c.To == "" {
 		g.announce("restoring", c.Volume, c.Path)
 	} else {
 		g.announce("restoring a copy of", c.Volume, c.Path)

@@ -272,7 +272,7 @@ func (s *server) start(ctx context.Context, out io.Writer) error {
 	s.background("look at exports", func(ctx context.Context) error { s.warnOfExports(ctx, s.live.Now()); return nil })
 	if s.writes() && s.live.Now().Group == 0 {
 		s.background("mark exports", s.markExports)
-		s.background("repair owners", func(ctx context.Context) error { return s.store.Volumes.RepairOwners(ctx, s.live.Now(), s.store.Users) })
+		s.background("repair owners", func(ctx context.Context) error { return s.store.Volumes.RunOwnerRepair(ctx, s.live.Now, s.store.Users) })
 	}
 	s.ready.Store(true)
 	s.served.Store(true)

@@ -27,6 +27,8 @@ func TestOwnersAreRepaired(t *testing.T) {
 		"strake folder share /family --everybody --write --create",
 		"cd files; mkdir -p family/trip photos system/etc; touch family/trip/list family/carls home/ben/diary photos/beach system/etc/passwd system/www",
 		"chown 33:33 family/carls system/www",
+		"mkdir family/deleted family/saved; touch family/deleted/a family/saved/b; rm -r family/deleted",
+		"cd ..; strake snapshot create old",
 	})
 	must(t, asRoot.Stop())
 	h.shell(t, h.dir, nil, []string{"chown -R owner data"})
@@ -49,6 +51,11 @@ func TestOwnersAreRepaired(t *testing.T) {
 	await(0, "/system", "/system/etc/passwd")
 	await(33, "/family/carls", "/system/www")
 	h.shell(t, h.mount, asOwner, []string{"echo more >>family/trip/list", "mv photos/beach family/trip"})
+
+	h.run(t, "trash", "restore", "/family/deleted")
+	await(ownerID, "/family/deleted", "/family/deleted/a")
+	h.run(t, "snapshot", "restore", "old", "/family/saved", "--to", "/family/copy")
+	await(ownerID, "/family/copy", "/family/copy/b")
 
 	// The client of an export may claim the owner's uid.
 	write(t, h.dir+"/export.toml", "[[export]]\npath = '/'\n")

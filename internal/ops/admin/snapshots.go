@@ -148,6 +148,9 @@ func (h *snapshotAdmin) restoreSnapshot(ctx context.Context, req api.SnapshotRes
 	done, err := v.Local.RestoreSnapshot(ctx, volumes.Admin, restore, progress)
 	unlock()
 	v.Served.Publish(ctx, volumes.Admin.Door.Name)
+	if s, err := v.Local.Snapshot(ctx, req.Name); err == nil {
+		h.volumes.NoteRestore(ctx, s.Created)
+	}
 	if err != nil && done.SafetySnapshot != "" {
 		return fsapi.Errorf(fsapi.KindOf(err), "%w; the restore may be incomplete, and snapshot %s has the state before it", err, done.SafetySnapshot)
 	}

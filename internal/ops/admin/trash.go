@@ -217,10 +217,14 @@ func (h *trashAdmin) restoreTrash(ctx context.Context, req api.TrashRestore) (ap
 }
 
 func (h *trashAdmin) undelete(ctx context.Context, v *volumes.Volume, c *fsapi.Cred, q local.Undelete) (api.TrashRestored, error) {
+	oldest, _, _ := v.Local.Trash(ctx, 1) // the restore reports an error
 	r, err := v.Local.Undelete(ctx, c, q)
 	v.Served.Publish(ctx, volumes.Admin.Door.Name)
 	if err != nil {
 		return api.TrashRestored{}, err
+	}
+	if len(oldest) > 0 {
+		h.volumes.NoteRestore(ctx, oldest[0].Deleted)
 	}
 	out := api.TrashRestored{Volume: v.Name(), Path: r.Path, Entries: r.Entries, Skipped: r.Skipped}
 	if r.Missing.Count > 0 {

@@ -6,6 +6,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/strakefs/strake/internal/auth/iam"
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -17,21 +18,67 @@ import (
 // A server that does not run as root gives its own user the files of people and tokens. Release 0.30.0 and earlier gave
 // them to root, which locked that user out of them in a mount. This file repairs such stores.
 
-// ownersRepairedSetting holds the uid for which RepairOwners has finished.
-const ownersRepairedSetting = "owners.repaired"
+// ownerRepairSetting holds an ownerRepairRecord.
+const ownerRepairSetting = "owners.repair"
 
-// RepairOwners gives the server's user what root owns in shared and private folders. If the server has a mount and no
+// ownerRepairRecord says that the owners have been repaired.
+type ownerRepairRecord struct {
+	Uid   uint32    `json:"uid"`             // of the server's user
+	Ended time.Time `json:"ended"`           // the first time; older snapshots and deletions have files of root
+	Again bool      `json:"again,omitempty"` // such files may have been restored since
+}
+
+func (vs *Table) loadOwnerRepair(ctx context.Context) (rec ownerRepairRecord, err error) {
+	_, err = vs.o.Meta.SettingJSON(ctx, ownerRepairSetting, "the repair of owners", &rec)
+	return rec, err
+}
+
+// RunOwnerRepair gives the server's user what root owns in shared and private folders. If the server has a mount and no
 // exports, it does the same for the other trees of the default volume, except those whose owners look deliberate, as in a
-// copy of a system. It runs to its end once, and starts over after an interruption.
-func (vs *Table) RepairOwners(ctx context.Context, c *config.Config, users *iam.Table) error {
+// copy of a system. It does so once, and again after NoteRestore, until ctx ends. An interrupted repair starts over.
+func (vs *Table) RunOwnerRepair(ctx context.Context, settings func() *config.Config, users *iam.Table) error {
 	user := vs.o.Meta.ServerUser()
 	if user.Uid == 0 {
 		return nil
 	}
-	var repairedFor uint32
-	if _, err := vs.o.Meta.SettingJSON(ctx, ownersRepairedSetting, "the repair of owners", &repairedFor); err != nil || repairedFor == user.Uid {
-		return err
+	for restored := false; ; restored = true {
+		rec, err := vs.loadOwnerRepair(ctx)
+		if err == nil && (restored || rec.Again || rec.Uid != user.Uid) {
+			err = vs.repairOwners(ctx, settings(), users, rec)
+		}
+		if err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-vs.ownersRestored:
+		}
 	}
+}
+
+// NoteRestore is called after files have come back as they were at a time, or later. If that precedes the repair of owners,
+// the repair runs again. Safe for concurrent use.
+func (vs *Table) NoteRestore(ctx context.Context, from time.Time) {
+	if vs.o.Meta.ServerUser().Uid == 0 {
+		return
+	}
+	if rec, err := vs.loadOwnerRepair(ctx); err == nil && rec.Uid != 0 { // otherwise the first repair may have passed the files already
+		if from.After(rec.Ended) {
+			return
+		}
+		rec.Again = true
+		_ = vs.o.Meta.PutSettingJSON(ctx, ownerRepairSetting, rec) // it matters only if the server stops during the repair
+	}
+	select {
+	case vs.ownersRestored <- struct{}{}:
+	default:
+	}
+}
+
+// repairOwners is one repair. last is the record of the previous one.
+func (vs *Table) repairOwners(ctx context.Context, c *config.Config, users *iam.Table, last ownerRepairRecord) error {
+	user := vs.o.Meta.ServerUser()
 	fs, _, err := vs.Volume("")
 	if err != nil {
 		return err
@@ -73,7 +120,10 @@ func (vs *Table) RepairOwners(ctx context.Context, c *config.Config, users *iam.
 	if err := fs.Syncfs(ctx); err != nil {
 		return err
 	}
-	return vs.o.Meta.PutSettingJSON(ctx, ownersRepairedSetting, user.Uid)
+	if last.Uid != user.Uid {
+		last.Ended = vs.o.Clock.Now()
+	}
+	return vs.o.Meta.PutSettingJSON(ctx, ownerRepairSetting, ownerRepairRecord{Uid: user.Uid, Ended: last.Ended})
 }
 
 // ProtectPrivateFolders gives people's private folders to root if an export includes them. Its clients may claim any uid but
@@ -130,7 +180,7 @@ func privateFolders(ctx context.Context, fs vfs.FS, users *iam.Table) (list []fs
 	return list, nil
 }
 
-// ownerRepair is one run of RepairOwners.
+// ownerRepair is one run of repairOwners.
 type ownerRepair struct {
 	user    meta.Ownership
 	closed  []fsapi.Attr // see ProtectPrivateFolders

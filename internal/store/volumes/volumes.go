@@ -117,6 +117,8 @@ type Table struct {
 	pruning       sync.Mutex // held while keys of deleted volumes are dropped
 	// reclaiming is a semaphore, held while the records of deleted volumes are removed.
 	reclaiming chan struct{}
+	// ownersRestored wakes RunOwnerRepair.
+	ownersRestored chan struct{}
 }
 
 // EndGrace ends the grace period in which remote mounts reclaim their state after a restart.
@@ -201,7 +203,7 @@ func (vs *Table) All() []*Volume {
 func New(o Options) *Table {
 	vs := &Table{o: o, router: noRoutes{}, open: map[string]*Volume{}, ids: map[fsapi.VolumeID]*Volume{}, reclaiming: make(chan struct{}, 1)}
 	vs.scheduled.o, vs.Remote.o, vs.Trash.o, vs.Trash.volumes = &vs.o, &vs.o, &vs.o, vs
-	vs.Space = newSpace(vs)
+	vs.Space, vs.ownersRestored = newSpace(vs), make(chan struct{}, 1)
 	return vs
 }
 
