@@ -101,6 +101,8 @@ func TestPeople(t *testing.T) {
 
 	f.as("anna", 201, "", "PUT /home/anna/diary", "dear diary")
 	f.as("anna", 507, "", "PUT /v1/files/home/anna/large", strings.Repeat("x", 2<<20))
+	f.as("anna", 200, `{"total":1048576,"used":10,"avail":1048566}`, "GET /v1/space/home/anna", "")
+	f.as("ben", 403, "", "GET /v1/space/home/anna", "")
 	f.as("ben", 403, "", "GET /home/anna/diary", "")
 	f.lacks(f.as("ben", 207, "/home/ben", "PROPFIND /home/", ""), "anna")
 	f.as("anna", 403, "", "DELETE /v1/files/home/anna?recursive", "")

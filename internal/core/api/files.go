@@ -88,6 +88,13 @@ type BatchResult struct {
 	Results []Meta `json:"results"`
 }
 
+// Space is GET /v1/space/PATH: the size and use of the nearest directory with a quota, or else of the volume.
+type Space struct {
+	TotalBytes int64 `json:"total"`
+	UsedBytes  int64 `json:"used"`
+	AvailBytes int64 `json:"avail"` // less than the rest of a quota if the drives have less room
+}
+
 // Ranges is GET /v1/ranges/PATH: the data ranges of a sparse file. The rest, up to Size, reads as zeros. Next, unless
 // 0, is the offset of the next page.
 type Ranges struct {

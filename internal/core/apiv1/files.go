@@ -17,6 +17,8 @@ var (
 		"What stat(2) says, with extended attributes, and of a file the tiers it can be read from.")}
 	FileRights = HTTP[VolumeQuery, api.Rights]{get("/v1/rights/{path...}",
 		"What the caller may do with a file, or with the things in a directory.")}
+	FileSpace = HTTP[VolumeQuery, api.Space]{get("/v1/space/{path...}",
+		"The space at a path, as df shows it: that of the nearest directory with a quota, or else of the volume.")}
 	FileRanges = HTTP[RangesQuery, api.Ranges]{get("/v1/ranges/{path...}", "Where a file holds data, and where holes.")}
 	SetXattr   = HTTP[XattrQuery, api.Empty]{put("/v1/xattr/{path...}",
 		"Set an extended attribute to the body; ACLs are in the kernel's binary form. A symlink at the end is not followed.")}

@@ -74,6 +74,7 @@ func (d *Door) endpoints() []Endpoint {
 			httpSpec{headers: conditionalHeaders, statuses: noContentStatuses}, d.serveDelete).VolumeScoped().AllowConfined(),
 		httpEndpoint(apiv1.StatFile, RoleRead, httpSpec{}, d.serveMeta).VolumeScoped().AllowConfined(),
 		httpEndpoint(apiv1.FileRights, RoleRead, httpSpec{}, d.serveRights).VolumeScoped().AllowConfined(),
+		httpEndpoint(apiv1.FileSpace, RoleRead, httpSpec{}, d.serveSpace).VolumeScoped().AllowConfined(),
 		httpEndpoint(apiv1.FileRanges, RoleRead, httpSpec{}, d.serveRanges).VolumeScoped().AllowConfined(),
 		httpEndpoint(apiv1.SetXattr, RoleWrite,
 			httpSpec{headers: conditionalHeaders, body: bytesType, statuses: noContentStatuses}, d.setXattr).VolumeScoped().AllowConfined(),

@@ -17,6 +17,7 @@ import { listing, preference } from './listing.js'
 import { viewable } from './preview.js'
 import { member, rights, self } from './rights.js'
 import { places } from './sharing.js'
+import { showSpace } from './space.js'
 import { view } from './viewer.js'
 
 /** @type {string[]} the folder that was shown before: its parent opens with the cursor on it */
@@ -70,7 +71,8 @@ async function browse(main, here, query, signal) {
   const may = await rights(here.volume, here.names)
   if (signal.aborted) return
   const bulk = h('div.bulk', { role: 'group', 'aria-label': 'Selection', hidden: true }),
-    list = h('section.files')
+    list = h('section.files'),
+    space = h('div.space.thin', { hidden: !may.write })
   /** @param {boolean} multiple */
   const pick = multiple => {
     const input = h('input', {
@@ -125,6 +127,7 @@ async function browse(main, here, query, signal) {
       may.list && h('button', { onclick: () => attempt(() => details(here, null, redraw)) }, 'This folder…'),
       h('a.button', { href: hash(here) + '?trash' }, 'Trash'),
     ),
+    space,
     uploads,
     h(
       'div.row.finder',
@@ -169,6 +172,7 @@ async function browse(main, here, query, signal) {
       ends = showing.signal
     if (queried || name) history.replaceState(null, '', hash(here) + asked) // so that going back finds the results again
     queried = name !== ''
+    if (may.write) void showSpace(space, here, ends)
     for (const b of views) b.setAttribute('aria-pressed', String(b.textContent === preference('view')))
     bulk.hidden = true
     list.ariaBusy = 'true'
