@@ -101,14 +101,7 @@ func (c *migrateCmd) copyAll(g *globals, run *s3migrate.Run, screen *bucketScree
 		return 0, err
 	}
 	if c.IAM != "" {
-		users := userImportCmd{File: c.IAM, DryRun: c.DryRun, Replace: c.Replace, RootUser: c.RootUser, source: run.Source()}
-		if shared, err := run.SharesAddress(g.ctx, to); err != nil {
-			return 0, err
-		} else if shared {
-			users.source = "" // or the other server's users would count as deleted
-			printWarning("Strake has buckets of another server at " + run.Source() + ", so users that this source lacks are not disabled, " +
-				"and existing ones change only with --replace")
-		}
+		users := userImportCmd{File: c.IAM, DryRun: c.DryRun, Replace: c.Replace, RootUser: c.RootUser, source: run.Server()}
 		if leftOut, err = users.run(g); err != nil {
 			return 0, err
 		}

@@ -100,6 +100,21 @@ func (w *world) takeAway() {
 	w.killRun()
 }
 
+// secondServer migrates another MinIO at the address of the first, with the same root user. goOn then needs the users and
+// policies of the first.
+func (w *world) secondServer() {
+	const migrate = "strake migrate s3:// --alias old --iam old-iam-info.zip"
+	minio := harness.Start(w.T, w.command("minio server --address 127.0.0.1:9000 second"))
+	defer minio.Kill()
+	w.must(nil, minio.Await(func() error { return status(oldURL + "/minio/health/cluster") }))
+	w.Setenv("MC_HOST_second", "http://second:secret-key@127.0.0.1:7421")
+	w.run("mc mb old/second", "mc admin user add old second secret-key", "mc admin policy attach old readwrite --user second",
+		"rm old-iam-info.zip", "mc admin cluster iam export old")
+	w.says(migrate, "another server at this address")
+	w.run("mc ls second/second", "mc admin user remove old second", "rm old-iam-info.zip", "mc admin cluster iam export old", migrate)
+	w.fails("mc ls second/second")
+}
+
 // killRun kills a run that waits for its source, and looks at the key that it leaves.
 func (w *world) killRun() {
 	silent := httptest.NewServer(http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {

@@ -291,6 +291,7 @@ func move(t *testing.T) {
 	w.run("mc retention clear old/locked/kept")
 	w.says("strake migrate s3://locked --alias old", "keeps its lock in Strake")
 	minio.Kill()
+	w.secondServer()
 	w.goOn()
 }
 

@@ -19,6 +19,7 @@ const (
 	keyRecord     = "key"      // the fingerprint of that run's access key
 	createdRecord = "made"     // set if a run created the bucket
 	copiedRecord  = "copied"   // see recordProgress
+	serverRecord  = "server"   // see Run.Server
 	siblingRecord = "siblings" // see Run.siblings
 	wholeRecord   = "whole"    // see Run.recordWhole
 )
@@ -43,7 +44,7 @@ func (b *bucketCopy) bindToSource(ctx context.Context) error {
 	if b.replaces || b.state.Settings[keyRecord] != b.keyFingerprint() { // another key may see other buckets
 		delete(b.state.Settings, wholeRecord)
 	}
-	b.state.Settings[siblingRecord] = b.run.siblings(b.from.name)
+	b.state.Settings[serverRecord], b.state.Settings[siblingRecord] = b.run.server, b.run.siblings(b.from.name)
 	b.state.Created, b.state.Copying = b.from.created, true
 	b.state.Settings[sourceRecord], b.state.Settings[keyRecord] = b.to.source, b.keyFingerprint()
 	return b.saveState(ctx)
@@ -66,7 +67,10 @@ func (r *Run) Check(ctx context.Context, target Server) error {
 			return fmt.Errorf("bucket %s: %w", name, cmp.Or(err, r.missing[name]))
 		}
 	}
-	return nil
+	if r.server != "" {
+		return nil
+	}
+	return r.identify(ctx, to)
 }
 
 // retireDeleted retires the imported buckets that the source no longer lists.
@@ -118,9 +122,10 @@ func (b *bucketCopy) openImported(ctx context.Context) error {
 
 // retire handles an imported bucket that the source does not list. Only if the source confirms the deletion does
 // it revoke the access that the imported policy grants and, with Options.Delete, remove the imported objects. If
-// the source might be the wrong server or tenant, the user must name the bucket to delete it.
+// the source might be the wrong server or tenant, the user must name the bucket for either.
 func (b *bucketCopy) retire(ctx context.Context) error {
 	sameKey := b.state.Settings[keyRecord] == b.keyFingerprint()
+	inDoubt := len(b.run.o.Buckets) == 0 && !b.run.knownAs[b.server()]
 	switch err := b.run.retry(ctx, func() error { return b.from.probe(ctx) }); {
 	case err == nil:
 		b.report(Differs, "", "the source has it but does not list it, so it was not compared: name it as s3://%s", b.from.name)
@@ -130,14 +135,14 @@ func (b *bucketCopy) retire(ctx context.Context) error {
 		return nil
 	case responseOf(err).Code != noSuchBucket:
 		return fmt.Errorf("the source no longer lists it, and does not confirm that it was deleted: %w", err)
-	case len(b.run.o.Buckets) == 0 && b.isOfAnotherServer():
-		b.report(OnlyInStrake, "", "it came from another server at this address, and stays as it is: if this source has deleted it, "+
-			"name it as s3://%s", b.from.name)
+	case inDoubt && !b.run.o.Delete:
+		b.report(OnlyInStrake, "", "it seems to come from another server at this address, so it stays, and so does its policy: "+
+			"if this source has deleted it, name it as s3://%s", b.from.name)
 		return nil
 	}
 	b.from.deleted = true
 	closed := ""
-	if b.imported("policy") {
+	if b.imported("policy") && !inDoubt {
 		closed = " Its policy no longer allows anything."
 		if err := b.run.retry(ctx, func() error { return b.withdraw(ctx, "policy") }); err != nil || b.run.o.DryRun {
 			closed = ""
@@ -161,7 +166,7 @@ func (b *bucketCopy) retire(ctx context.Context) error {
 			"it is kept; to delete it, name it as s3://%s", b.from.name))
 		return nil
 	}
-	if len(b.run.o.Buckets) == 0 && !b.run.hasSibling(b.state.Settings[siblingRecord]) {
+	if inDoubt {
 		b.fail("", fmt.Errorf("the source has none of the buckets that it had then, and may be another server at this address: "+
 			"it is kept; to delete it, name it as s3://%s", b.from.name))
 		return nil

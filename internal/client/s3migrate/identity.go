@@ -1,6 +1,7 @@
 package s3migrate
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -13,19 +14,99 @@ import (
 // Imported versions are labelled with the source's address, but one address can lead to several servers in turn, as a
 // tunnel does. S3 has no identity of a server, so a run looks for something that it has seen there before.
 
-// checkSameBucket refuses a bucket that has nothing in common with the one that was imported from this address. Following
-// it would delete all objects of that one. The creation date alone does not tell, since AWS changes it with some settings.
-func (b *bucketCopy) checkSameBucket(ctx context.Context) error {
-	const maxProbes = 32
-	was, is := b.state.Created, b.from.created
-	if b.state.Settings[sourceRecord] != b.to.source || was.IsZero() || is.IsZero() || was.Equal(is) {
-		return nil
-	}
-	page, err := b.to.page(ctx, "after", "")
-	if err != nil {
+// identify finds out which of the imported buckets have come from this server, and names it. A server that has nothing in
+// common with any of them counts as another, so that what it lacks does not count as deleted.
+func (r *Run) identify(ctx context.Context, to *endpoint) error {
+	var all map[string]time.Time
+	if err := r.retry(ctx, func() (err error) { all, err = to.listBuckets(ctx); return err }); err != nil {
 		return err
 	}
-	probes := 0
+	r.knownAs = map[string]bool{}
+	for name := range all {
+		b := r.newCopy(&sourceBucket{server: r.from, name: name, created: r.listed[name]}, to)
+		err := r.retry(ctx, func() error {
+			if err := b.openImported(ctx); err != nil || !b.exists || r.knownAs[b.server()] {
+				return err
+			}
+			same, err := b.isOfThisServer(ctx)
+			if same {
+				r.knownAs[b.server()] = true
+			}
+			return err
+		})
+		if transient(err) || ctx.Err() != nil { // other errors are reported for their bucket later
+			return cmp.Or(ctx.Err(), err)
+		}
+	}
+	r.server = r.newServerName()
+	if len(r.knownAs) > 0 {
+		r.server = slices.Min(slices.Collect(maps.Keys(r.knownAs)))
+	}
+	return nil
+}
+
+// newServerName names a server by its address and its oldest bucket. A run that ends before it has recorded the name thus
+// leaves the same one to the next.
+func (r *Run) newServerName() string {
+	if len(r.buckets) == 0 {
+		return r.Source()
+	}
+	names := slices.Sorted(maps.Keys(r.listed))
+	if len(names) == 0 {
+		names = []string{r.buckets[0].name}
+	}
+	oldest := slices.MinFunc(names, func(a, b string) int { return r.listed[a].Compare(r.listed[b]) })
+	return r.Source() + "#" + r.bucketFingerprint(oldest)
+}
+
+// Server names the source, and tells it from other servers at its address. Call Check first.
+func (r *Run) Server() string { return r.server }
+
+// server returns the Run.Server that an imported bucket has come from. For releases up to 0.30.0, that was the address.
+func (b *bucketCopy) server() string { return cmp.Or(b.state.Settings[serverRecord], b.to.source) }
+
+// isOfThisServer reports whether an imported bucket has left a trace at the source.
+func (b *bucketCopy) isOfThisServer(ctx context.Context) (bool, error) {
+	r, sameKey := b.run, b.state.Settings[keyRecord] == b.keyFingerprint()
+	_, listed := r.listed[b.from.name]
+	switch {
+	case r.hasSibling(b.state.Settings[siblingRecord]), !b.from.created.IsZero() && b.from.created.Equal(b.state.Created):
+		return true, nil
+	case listed || slices.ContainsFunc(r.buckets, func(s *sourceBucket) bool { return s.name == b.from.name }):
+		shared, probes, err := b.sharesVersion(ctx)
+		return shared || probes == 0 && sameKey && b.from.created.IsZero(), err // zero: the key cannot list buckets
+	}
+	return sameKey && len(r.listed)+len(r.buckets) == 0, nil // its last bucket was deleted: nobody migrates an empty server
+}
+
+// checkSameBucket refuses a bucket that has nothing in common with the one that was imported from this address. Following
+// it would delete all objects of that one, and its policy. The creation date alone does not tell, since AWS changes it with
+// some settings.
+func (b *bucketCopy) checkSameBucket(ctx context.Context) error {
+	was, is := b.state.Created, b.from.created
+	ofAnother := !b.run.knownAs[b.server()]
+	if b.state.Settings[sourceRecord] != b.to.source || !ofAnother && (was.IsZero() || is.IsZero() || was.Equal(is)) {
+		return nil
+	}
+	shared, probes, err := b.sharesVersion(ctx)
+	if shared || err != nil {
+		return err
+	}
+	b.replaces = probes > 0 || ofAnother && b.imported("policy")
+	if b.replaces && !b.run.o.Overwrite && (!b.run.o.Delete || len(b.run.o.Buckets) == 0) {
+		return fmt.Errorf("this is another bucket of this name than the one that was copied from this address, so the copy in Strake "+
+			"may be the only one: it is kept; to replace it, use s3://%s --delete", b.from.name)
+	}
+	return nil
+}
+
+// sharesVersion looks at the source for some of the imported versions, until it finds one. probes is how many it has tried.
+func (b *bucketCopy) sharesVersion(ctx context.Context) (shared bool, probes int, err error) {
+	const maxProbes = 32
+	page, err := b.to.page(ctx, "after", "")
+	if err != nil {
+		return false, 0, err
+	}
 	for i := 0; i < len(page.Keys); i += 1 + len(page.Keys)/maxProbes {
 		key := page.Keys[i]
 		for _, v := range slices.Backward(key.Versions) {
@@ -34,19 +115,15 @@ func (b *bucketCopy) checkSameBucket(ctx context.Context) error {
 			}
 			h, err := b.from.peek(ctx, string(key.Name), v.ID)
 			if transient(err) {
-				return err
+				return false, probes, err
 			}
 			if probes++; h != nil && etagOf(h) == v.ETag && !modifiedOtherwise(h, v.Modified) {
-				return nil
+				return true, probes, nil
 			}
 			break
 		}
 	}
-	if b.replaces = probes > 0; b.replaces && !b.run.o.Overwrite && (!b.run.o.Delete || len(b.run.o.Buckets) == 0) {
-		return fmt.Errorf("this is another bucket of this name than the one that was copied from this address, so the copy in Strake "+
-			"may be the only one: it is kept; to replace it, use s3://%s --delete", b.from.name)
-	}
-	return nil
+	return false, probes, nil
 }
 
 // modifiedOtherwise reports whether the Last-Modified of h is not t. Another server may have the same content.
@@ -55,17 +132,14 @@ func modifiedOtherwise(h http.Header, t time.Time) bool {
 	return err == nil && modified.Sub(t).Abs() > time.Second
 }
 
-// noSiblings is the siblingRecord of a source's only bucket. Releases up to 0.30.0 wrote no such record.
-const noSiblings = "-"
-
 // maxSiblings limits a siblingRecord.
 const maxSiblings = 16
 
 // siblings returns the fingerprints of some other buckets of the source, by which a later run recognizes it.
 func (r *Run) siblings(of string) string {
-	list := []string{noSiblings}
+	var list []string
 	for _, name := range slices.Sorted(maps.Keys(r.listed)) {
-		if name != of && len(list) <= maxSiblings {
+		if name != of && len(list) < maxSiblings {
 			list = append(list, r.bucketFingerprint(name))
 		}
 	}
@@ -76,7 +150,7 @@ func (r *Run) bucketFingerprint(name string) string {
 	return fingerprint(fmt.Append(nil, name, " ", r.listed[name].Unix()))[:8]
 }
 
-// hasSibling reports whether the source still has one of the buckets in a record of siblings, or there is no record.
+// hasSibling reports whether the source still has one of the buckets in a record of siblings.
 func (r *Run) hasSibling(record string) bool {
 	known := strings.Fields(record)
 	for name := range r.listed {
@@ -84,45 +158,7 @@ func (r *Run) hasSibling(record string) bool {
 			return true
 		}
 	}
-	return record == ""
-}
-
-// isOfAnotherServer reports whether an imported bucket that the source lacks has evidently come from elsewhere: the source has
-// none of its siblings, but an older bucket that would have been one. In doubt the bucket counts as deleted, which closes it.
-func (b *bucketCopy) isOfAnotherServer() bool {
-	record := b.state.Settings[siblingRecord]
-	mayLackSome := len(strings.Fields(record)) > maxSiblings || b.state.Created.IsZero() // zero: the key could not list buckets
-	if mayLackSome || b.run.hasSibling(record) {
-		return false
-	}
-	for _, created := range b.run.listed {
-		if !created.IsZero() && (created.Before(b.state.Created) || created.Before(b.copiedUpTo())) {
-			return true
-		}
-	}
 	return false
-}
-
-// SharesAddress reports whether target has buckets from another server at the source's address. What the source lacks
-// may then be that server's, and not deleted.
-func (r *Run) SharesAddress(ctx context.Context, target Server) (bool, error) {
-	to, err := r.connect(target)
-	if err != nil {
-		return false, err
-	}
-	defer to.http.CloseIdleConnections()
-	var all map[string]time.Time
-	if err := r.retry(ctx, func() (err error) { all, err = to.listBuckets(ctx); return err }); err != nil {
-		return false, err
-	}
-	for name := range all {
-		if _, listed := r.listed[name]; !listed {
-			if b := r.findImported(ctx, name, to); b != nil && b.isOfAnotherServer() {
-				return true, nil
-			}
-		}
-	}
-	return false, ctx.Err()
 }
 
 // findImported returns a bucket of the target with its state, or nil unless that is readable and names the source's address.

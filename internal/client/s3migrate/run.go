@@ -83,6 +83,8 @@ type Run struct {
 	buckets []*sourceBucket
 	listed  map[string]time.Time // the creation dates of all buckets that the source lists
 	missing map[string]error     // the source's error for each of Options.Buckets that it lacks
+	server  string               // see Server
+	knownAs map[string]bool      // the serverRecords of imported buckets that mean this source
 
 	mu    sync.Mutex // serializes Report and OnChange
 	noted sync.Map

@@ -3,6 +3,7 @@ package s3
 import (
 	"crypto/md5"
 	"encoding/base64"
+	"io"
 	"net/http"
 	"strings"
 	"testing"
@@ -95,30 +96,54 @@ func TestImportNoticesBucketDeletedInStrake(t *testing.T) {
 	m.to.wantClass(2, "HEAD", "/second", "")
 }
 
+// One tunnel leads to two servers in turn. The second is the newer one, and has an empty bucket of the same name.
 func TestImportFromSecondServerAtOneAddress(t *testing.T) {
 	m := newMigration(t)
-	m.from.put("a", "x")
-	m.from.wantClass(2, "PUT", "/box?policy", `{"Statement":[`+allowAll+`]}`)
-	m.run(s3migrate.Options{}, 0)
-	m.from.drop("a", nil)
-	m.from.wantClass(2, "DELETE", "/box", "")
-	m.from.wantClass(2, "PUT", "/other", "")
-	for _, c := range []struct {
-		year, finding string
-		another       bool
-	}{{"1999", "another server", true}, {"2999", "deleted at the source", false}} {
-		list := func(w http.ResponseWriter, r *http.Request) bool {
-			if r.URL.Path == "/" {
-				w.Write([]byte("<ListAllMyBucketsResult><Buckets><Bucket><Name>other</Name><CreationDate>" + c.year +
-					"-01-01T00:00:00Z</CreationDate></Bucket></Buckets></ListAllMyBucketsResult>"))
+	first, second := m.from, newUnversionedRig(t).rig
+	reach := func(r *rig) {
+		tunnel := func(w http.ResponseWriter, req *http.Request) bool {
+			if r == second && req.URL.Path == "/" {
+				io.WriteString(w, strings.ReplaceAll(r.wantClass(2, "GET", "/", ""), "<CreationDate>2", "<CreationDate>3"))
+			} else {
+				r.door.ServeHTTP(w, req)
 			}
-			return r.URL.Path == "/"
+			return true
 		}
-		m.fromFilter.Store(&list)
-		run := m.run(s3migrate.Options{}, 0, c.finding)
-		shares, err := run.SharesAddress(t.Context(), s3migrate.Server{URL: m.toURL, AccessKey: m.key.ID, SecretKey: m.key.Secret})
-		if err != nil || shares != c.another || m.public("a") != c.another {
-			t.Errorf("with a bucket of %s: shares the address: %v, %v; public: %v", c.year, shares, err, m.public("a"))
+		m.from = r
+		m.fromFilter.Store(&tunnel)
+	}
+	policy := func(bucket string) string {
+		return `{"Statement":[` + strings.ReplaceAll(allowAll, "box", bucket) + `]}`
+	}
+	for _, bucket := range []string{"first", "second"} {
+		r := map[string]*rig{"first": first, "second": second}[bucket]
+		r.wantClass(2, "PUT", "/"+bucket, "")
+		r.wantClass(2, "PUT", "/"+bucket+"?policy", policy(bucket))
+	}
+	first.wantClass(2, "PUT", "/box?policy", policy("box"))
+	open := func(want string) {
+		t.Helper()
+		for _, bucket := range []string{"box", "first", "second"} {
+			if status, _ := m.to.asAdmin("GET", "/"+bucket+"?policy", ""); (status == http.StatusOK) != strings.Contains(want, bucket) {
+				t.Fatalf("the policy of %s has the status %d, want policies for %s:\n%s", bucket, status, want, strings.Join(m.findings, "\n"))
+			}
 		}
 	}
+	one := m.run(s3migrate.Options{}, 0).Server()
+
+	reach(second)
+	two := m.run(s3migrate.Options{}, 1, "another server at this address", "another bucket of this name").Server()
+	open("box first second")
+	second.wantClass(2, "DELETE", "/box", "")
+	again := m.run(s3migrate.Options{Delete: true}, 2, "it is kept").Server()
+	if open("box first second"); two == one || again != two { // --iam follows the users of one name
+		t.Fatalf("the first server is %s, and the second %s and then %s", one, two, again)
+	}
+
+	reach(first)
+	first.wantClass(2, "DELETE", "/first", "")
+	if got := m.run(s3migrate.Options{}, 0, "deleted at the source", "another server at this address").Server(); got != one {
+		t.Fatalf("the first server was %s, and is now %s", one, got)
+	}
+	open("box second")
 }
