@@ -73,61 +73,6 @@ func (d *Door) servePatch(w http.ResponseWriter, r *http.Request, q apiv1.PatchQ
 	return writeJSON(w, http.StatusOK, metaOf(baseName(t.path), &a))
 }
 
-// writeVerified writes the body of a PATCH into f. If it has a checksum, nothing is written unless that matches.
-func (u *upload) writeVerified(f vfs.File) error {
-	verified, err := verifySmallBody(u.r)
-	switch {
-	case err != nil:
-		return err
-	case verified:
-		return u.copyBody(f, u.part.first)
-	}
-	dir, name, err := u.stagingPlace(f.Ino())
-	if err != nil {
-		return err
-	}
-	tmp := u.fs.RewriteName(name)
-	_, staged, err := u.fs.Create(u.ctx, cred, dir, tmp, vfs.NewNode{Type: fsapi.TypeRegular, Mode: 0o600}, vfs.OpenRead|vfs.OpenWrite|vfs.OpenExcl)
-	if err != nil {
-		return err
-	}
-	defer closeFile(staged)
-	return errors.Join(u.copyThrough(staged, f), u.fs.Discard(u.ctx, cred, dir, tmp))
-}
-
-// stagingPlace returns the entry of the file ino that the path leads to.
-func (u *upload) stagingPlace(ino fsapi.Ino) (fsapi.Ino, string, error) {
-	dir, name, err := vfs.WalkParent(u.ctx, u.fs, cred, u.path)
-	if err != nil {
-		return 0, "", err
-	}
-	if a, err := u.fs.Lookup(u.ctx, cred, dir.Ino, name); err != nil || a.Ino == ino {
-		return dir.Ino, name, err
-	}
-	return u.fs.Parent(u.ctx, ino) // the path is a symbolic link
-}
-
-// copyThrough receives the whole body into staged, and then clones it into f.
-func (u *upload) copyThrough(staged, f vfs.File) error {
-	off := u.part.first
-	if err := u.copyBody(staged, off); err != nil {
-		return err
-	}
-	if err := staged.Sync(u.ctx, false); err != nil { // reports data that was lost on the way
-		return err
-	}
-	a, err := staged.Attr(u.ctx)
-	ctx := context.WithoutCancel(u.ctx) // a client that leaves now must not leave half a write
-	for err == nil && off < a.Size {
-		var n int64
-		if n, err = staged.CopyRange(ctx, off, f, off, a.Size-off); err == nil && n == 0 {
-			err = fsapi.Errorf(fsapi.Conflict, "the temporary file of %s was truncated meanwhile: send the request again", u.path)
-		}
-		off += n
-	}
-	return err
-}
-
 // patchRange returns the range to write, from the offset parameter or Content-Range.
 func patchRange(r *http.Request, offset *int64) (*bodyRange, error) {
 	if err := refuseEncoded(r); err != nil {
