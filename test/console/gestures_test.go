@@ -73,10 +73,13 @@ func TestGesturesAndTrash(t *testing.T) {
 	r.contextMenu()
 	r.dragAndDrop()
 	r.trashList()
+	r.undoIsForTheLastAction()
+	r.restoreLastOfADeletion()
 	r.becomeMember()
 	r.do(chromedp.EmulateViewport(390, 844, chromedp.EmulateTouch))
 	r.failedUploads()
 	r.longPressAndUndo()
+	r.uploadOutlivesSession()
 	r.quiet()
 }
 
@@ -184,6 +187,65 @@ func (r filesPage) trashList() {
 	r.rows("", "a.txt,keep")
 }
 
+// After a move that replaces, the Undo of the move before it would take away the wrong file.
+func (r filesPage) undoIsForTheLastAction() {
+	r.create("hall", "x", "box/old", "side/x")
+	r.open("#files/main/hall", "3 items")
+	r.drag("x", row("box"), true)
+	r.outcome("1 item moved.")
+	r.open("#files/main/hall/side", "1 item")
+	r.keys("a", kb.ModifierCtrl)
+	r.send("Move")
+	r.inDialog("hall", "box", "Move here")
+	r.resolve("x", "Replace")
+	r.outcome("1 item moved.")
+	r.offersNoUndo()
+	r.cameFrom("hall/box/x", "hall/side/x")
+}
+
+func (r filesPage) offersNoUndo() {
+	r.Helper()
+	if left := r.value(`document.querySelector('.toast:has(.undo)')?.innerText ?? ''`); left != "" {
+		r.Errorf("the page still offers %q", left)
+	}
+}
+
+// The server no longer knows a deletion whose items have all come back.
+func (r filesPage) restoreLastOfADeletion() {
+	r.create("shed", "rake", "spade")
+	r.open("#files/main/shed", "2 items")
+	r.deleteRows("rake", "spade")
+	r.open("#files/main/shed?trash", "1 entry")
+	r.click("2 items: rake, spade", "a", 0)
+	r.rows("", "rake,spade")
+	r.keys("a", kb.ModifierCtrl)
+	r.press("Restore")
+	r.outcome("2 items restored.")
+	r.see("Nothing is in the trash here.")
+}
+
+// uploadOutlivesSession: what could not be uploaded because the session had ended waits for that person, and for nobody else.
+func (r filesPage) uploadOutlivesSession() {
+	r.open("#files/main/home/anna", "4 items")
+	expire := func(name string) {
+		r.value(`import(new URL('api.js', document.querySelector('script[type=module]').src))
+			.then(api => api.request('DELETE', '/console/session')).then(() => { window.ended = true }), window.ended = false, ''`)
+		r.until(`window.ended`)
+		r.upload(name)
+		r.see("You are no longer signed in.")
+	}
+	expire("five")
+	r.do(chromedp.SendKeys("#user", "anna"), chromedp.SendKeys("#password", "anna's password\n"))
+	r.see("1 item could not be uploaded")
+	r.press("Retry")
+	r.rows("", "five,four,one,three,two")
+
+	expire("six")
+	r.do(chromedp.SendKeys("#token", r.token+"\n"))
+	r.rows("", "five,four,one,three,two")
+	r.lacks("could not be uploaded")
+}
+
 func (r filesPage) failedUploads() {
 	// While the line is down, only one name gets through.
 	r.value(`window.down = true, (real => { XMLHttpRequest.prototype.send = function (f) { down && f.name !== 'one' ? this.onerror() : real.call(this, f) } })(XMLHttpRequest.prototype.send), ''`)
@@ -227,8 +289,6 @@ func (r filesPage) longPressAndUndo() {
 	r.shot("trash-member")
 	r.inDialog("Restore")
 	r.outcome("/home/anna/four is back.")
-	if left := r.value(`document.querySelector('.toast:has(.undo)')?.innerText ?? ''`); left != "" {
-		r.Errorf("after the restore, the page still offers %q", left)
-	}
+	r.offersNoUndo()
 	r.see("Nothing is in the trash here.")
 }

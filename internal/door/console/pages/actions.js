@@ -1,7 +1,7 @@
 // Download, copy, move, rename and delete items of one volume. A true result says that something may have changed.
 import { h, bar, bytes, count, put, sh, when } from './dom.js'
 import { post, request } from './api.js'
-import { ask, toast, undoButton } from './ask.js'
+import { ask, toast, undoButton, withdrawUndo } from './ask.js'
 import { isFolder, metaOf } from './feed.js'
 import { Wrong } from './form.js'
 import { filesChanged } from './page.js'
@@ -72,6 +72,7 @@ export async function rename({ folder, names }, name) {
   const to = { to: '/' + folder.names.join('/'), name: encodeURIComponent(name) }
   const [failure] = (await post('move', { volume: folder.volume, paths: [names.join('/')], ...to })).failed
   if (failure) throw new Wrong('name', failure.kind === 'file exists' ? nameTaken : failure.message)
+  withdrawUndo()
   return [...folder.names, to.name]
 }
 
@@ -284,6 +285,7 @@ async function job(route, items, work) {
     return taken
   }
 
+  withdrawUndo() // it goes by names, which this job may give to other files
   document.body.append(dialog)
   dialog.showModal()
   addEventListener('beforeunload', e => dialog.isConnected && e.preventDefault(), { signal: stop.signal })

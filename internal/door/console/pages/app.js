@@ -10,6 +10,7 @@ const app = /** @type {HTMLElement} */ (document.getElementById('app'))
 let main = h('main')
 const nav = h('nav', { 'aria-label': 'Pages' })
 let leave = () => {} // ends what the page that is shown does by itself
+let person = '' // who was signed in last
 
 function logo() {
   return h(
@@ -82,6 +83,8 @@ async function guided(byLink) {
 
 /** @param {boolean} [byLink] */
 async function begin(byLink) {
+  if (person && person !== me.user) endWork()
+  person = me.user
   const links = allowed()
     .filter((p, i, list) => p.entry !== list[i - 1]?.entry)
     .map(p => h('a', { href: '#' + p.address, 'data-page': p.address }, p.entry))
@@ -118,13 +121,18 @@ async function begin(byLink) {
 // forget leaves nothing of one person's folders to the next who signs in.
 function forget() {
   history.replaceState(null, '', location.pathname)
+  endWork()
+}
+
+// endWork ends a person's uploads and messages. Those outlast a session that expires, until somebody else signs in.
+function endWork() {
   for (const t of document.querySelectorAll('.toast')) t.remove()
+  dispatchEvent(new Event('signedout'))
 }
 
 /** @param {string} [why] */
 function askWho(why) {
   leave()
-  dispatchEvent(new Event('signedout'))
   // Each request that was under way when the session ended comes here. A new form would lose what was typed since.
   const shown = app.querySelector('.signin .error')
   if (shown) {

@@ -147,7 +147,10 @@ export function trashFeed(here, id, signal) {
     async after => {
       const q = new URLSearchParams({ volume: here.volume, deletions: 'true', limit: `${trashPage}`, after, ...what })
       /** @type {Api.Trash} */
-      const page = await (await request('GET', '/v1/admin/trash?' + q, { signal })).json()
+      const page = await request('GET', '/v1/admin/trash?' + q, { signal }).then(
+        answer => answer.json(),
+        e => (id && e.status === 404 ? { entries: [], more: false } : Promise.reject(e)), // its last item is gone
+      )
       return { next: page.next, items: page.entries.map(e => trashedItem(here, e)) }
     },
     n => (n ? count(n, 'entry', 'entries') : 'Nothing is in the trash here.'),

@@ -81,7 +81,14 @@ export async function trash(main, here, query, home, signal) {
     bulk.hidden = true
     list.ariaBusy = 'true'
     empty.hidden = true
-    await feed.more()
+    try {
+      await feed.more()
+    } catch (e) {
+      if (ends.aborted) return
+      list.replaceChildren(h('p.error', { role: 'alert' }, e.message)) // the old rows may no longer be true
+      list.ariaBusy = 'false'
+      return
+    }
     if (ends.aborted) return
     const on = { open, details, selected: () => bar.update(), commands: () => bar.commands() }
     const rows = listing(list, feed, on, ends),
