@@ -23,7 +23,7 @@ func (s *store) makeTree() {
 		echo linked > a; ln a sub/b; ln a z; ln -s ../outside link; mkfifo fifo
 		truncate -s 8M sparse; head -c 70000 /dev/urandom >> sparse; truncate -s 16M sparse
 		echo run > setuid; chown 12:34 setuid; chmod 6755 setuid; chown -h 5:6 link
-		echo inside > locked/file; chmod 400 locked/file; chmod 500 locked; touch -d 1960-01-01 nothing`)
+		echo inside > locked/file; chmod 400 locked/file; chmod 500 locked; touch -d 1960-01-01 nothing; chown 65534:34 nothing`)
 	for _, name := range []string{"new\nline", "\xff\xfe", `-a\..\b`, strings.Repeat("n", 255)} {
 		s.check(os.WriteFile(s.path("tree/"+name), []byte(name), 0o644))
 	}
@@ -90,6 +90,7 @@ func testUnprivileged(s *store) {
 	const run = `unshare -mn sh -ec 'mount --bind -o ro disks mnt; mount -t tmpfs none disks
 		exec setpriv --reuid 65534 --regid 65534 --clear-groups ./program extract kit -V main --path /tree --to home/out'`
 	s.sh(run, `found a drive at .*/mnt/a`)
+	s.sh(strings.Replace(run, "/tree --to home/out", "/tree/nothing --to home/group", 1), `^left out: .*owner or group of 2 of its entries`)
 	s.sh("rm home/out/tree/locked/file")
 	if out := s.sh(run, `extracted 1 file `); strings.Contains(out, "warning") {
 		s.Error(out)

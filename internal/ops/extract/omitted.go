@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -40,20 +41,30 @@ func (c *copier) omit(path string, reason Reason, detail string) {
 	c.send(Event{Volume: c.v.name, Omitted: &Finding{path, api.RawIfNotUTF8(path), reason, detail}})
 }
 
-// noteOmissions reports the settings of an entry, and counts it if it loses its owner.
+// noteOmissions reports the settings of an entry, and counts it if it loses its owner or group.
 func (c *copier) noteOmissions(e *entry, in *inode) {
 	if len(in.settings) > 0 {
 		c.omit(e.path, Settings, strings.Join(in.settings, "; "))
 	}
-	if user := os.Geteuid(); user != 0 && int(e.Uid) != user && e.path != "/" {
+	if c.pathOf(e) != "/" && !maySetOwner(&e.Attr) {
 		c.foreign++
 	}
+}
+
+// maySetOwner reports whether this user can give a file the owner and group of a.
+func maySetOwner(a *fsapi.Attr) bool {
+	user := os.Geteuid()
+	if user == 0 || int(a.Uid) != user {
+		return user == 0
+	}
+	groups, _ := os.Getgroups() // without them, too much is reported
+	return slices.Contains(append(groups, os.Getegid()), int(a.Gid))
 }
 
 // reportOmissions names what is missing of the volume as a whole.
 func (c *copier) reportOmissions(ctx context.Context) {
 	if c.foreign > 0 {
-		c.omit("", Owners, fmt.Sprintf("the owners of %d of its entries: only root can set those", c.foreign))
+		c.omit("", Owners, fmt.Sprintf("the owner or group of %d of its entries: only root can set those", c.foreign))
 	}
 	if c.foreign = 0; c.Snapshot != "" || !c.v.wanted.all {
 		return
@@ -66,7 +77,7 @@ func (c *copier) reportOmissions(ctx context.Context) {
 	if err != nil || len(trash) > 0 {
 		c.omit("", Trash, "the files in its trash: 'strake recover' brings those back too")
 	}
-	if contents, err := c.v.contents(ctx); err == nil && len(contents.Snapshots) > 0 {
+	if contents, err := c.v.contents(ctx); err != nil || len(contents.Snapshots) > 0 {
 		c.omit("", Snapshots, "its snapshots: --snapshot extracts one")
 	}
 }
