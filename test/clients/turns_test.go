@@ -33,6 +33,9 @@ func share(t *testing.T, r *rig, kernel ...mount) {
 		r.run("policy", "set", "/", "trash="+trash)
 		for _, k := range kernel {
 			t.Run("replaced/"+k.name+"/trash="+trash, func(t *testing.T) { readReplaced(t, local, k) })
+			if trash != "off" {
+				t.Run("rewritten/"+k.name, func(t *testing.T) { restoreRewritten(t, r, local, k) })
+			}
 		}
 	}
 }
@@ -139,6 +142,30 @@ func readReplaced(t *testing.T, writer, reader mount) {
 	expect(opReadFile, "the new one")
 }
 
+// restoreRewritten: what a client empties, with O_TRUNC or with ftruncate(2) over writes that it still caches, is in the trash.
+func restoreRewritten(t *testing.T, r *rig, local, writer mount) {
+	name := fileFor(t)
+	restores := func(to, want string) {
+		t.Helper()
+		r.run("trash", "restore", "/"+name, "/"+name+to)
+		if got := local.must(t, name+to, opReadFile, ""); got != want {
+			t.Errorf("the trash has %q, not %q", got, want)
+		}
+	}
+	writer.must(t, name, opCreate, "first")
+	writer.must(t, name, opCreate, "second")
+	restores(".1", "first")
+	writer.must(t, name, opOpen, "")
+	writer.must(t, name, opSeekWrite, ", cached")
+	writer.must(t, name, opEmpty, "")
+	writer.must(t, name, opOverwrite, "third")
+	writer.must(t, name, opClose, "")
+	restores(".2", "second, cached")
+	if got := local.must(t, name, opReadFile, ""); got != "third" {
+		t.Errorf("the file has %q", got)
+	}
+}
+
 // mount is a directory of the machine on which a worker runs.
 type mount struct {
 	name, dir string
@@ -178,6 +205,7 @@ const (
 	opAppend    op = "O_APPEND"
 	opSeekWrite op = "write at SEEK_END"
 	opOverwrite op = "write at 0"
+	opEmpty     op = "ftruncate to 0"
 )
 
 type request struct {
@@ -236,6 +264,8 @@ func (d descriptors) do(q request) (result string, err error) {
 		}
 	case opOverwrite:
 		_, err = f.plain.WriteAt([]byte(q.Data), 0)
+	case opEmpty:
+		err = f.plain.Truncate(0)
 	}
 	return "", err
 }

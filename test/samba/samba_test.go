@@ -55,6 +55,12 @@ func TestRoundTrip(t *testing.T) {
 	}
 	r.do("files", fmt.Sprintf("get %s %q", name, filepath.Join(r.dir, "back")))
 	holds(t, "odd", r.dir, "back")
+
+	// An overwrite empties the file, and leaves its content in the trash.
+	r.do("files", "put "+r.local("small", []byte("new"))+" large")
+	r.run("trash", "restore", "/large", "/restored")
+	holds(t, string(large), r.mount, "restored")
+	holds(t, "new", r.mount, "large")
 }
 
 // TestAttributes: alternate streams and permissions are stored with the file.
