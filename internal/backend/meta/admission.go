@@ -20,6 +20,14 @@ func (tx *Tx) SkipQuotasOf(in *Inode) {
 	}
 }
 
+// StretchQuotas calls add, which may fill up to twice each quota. Use it to keep old content where a refusal would stop
+// a writer. The quotas of owners are checked when the transaction ends, so they stay stretched.
+func StretchQuotas(tx *Tx, add func() error) error {
+	tx.acct.stretch, tx.acct.ownerStretch = 1, 1
+	defer func() { tx.acct.stretch = 0 }()
+	return add()
+}
+
 // CheckDiskSpace returns the error of Options.CheckDiskSpace if the metadata disk is too full to add data, or nil.
 func (s *Store) CheckDiskSpace() error {
 	if s.checkDiskSpace == nil {

@@ -9,11 +9,16 @@ import (
 
 const changesVersion = 1
 
-// Emit adds a change event to the transaction. It sets c.Volume, and c.Door if that is empty.
+// Emit adds a change event to the transaction. It sets c.Volume, c.Door if that is empty, and what HasOtherNames reads.
 func (tx *Tx) Emit(c fsapi.Change) {
 	c.Volume = tx.vol
 	if c.Door == "" {
 		c.Door = tx.door
+	}
+	if c.Kind == fsapi.ChangeContent {
+		if in := tx.loaded.find(c.Ino); in != nil && in.Nlink > 1 {
+			c.FromDir = c.Ino
+		}
 	}
 	tx.changes = append(tx.changes, c)
 }

@@ -21,6 +21,21 @@ func (tx *Tx) CloneAsOrphan(in *Inode, newBytes int64, maxExtents int) (*Inode, 
 	return clone, tx.disposeUnlinked(clone, UnlinkToOrphan)
 }
 
+// CreateOrphanLike creates an orphan with the owner and size of a regular file, and no extents. It emits no change event.
+func CreateOrphanLike(tx *Tx, in *Inode) (*Inode, error) {
+	if err := tx.checkWritable(); err != nil {
+		return nil, err
+	}
+	orphan, err := tx.newInode(NewInode{Type: fsapi.TypeRegular, Uid: in.Uid, Gid: in.Gid})
+	if err != nil {
+		return nil, err
+	}
+	orphan.Size = in.Size
+	tx.loaded.add(orphan)
+	tx.acct.chargeVolume(0, 1)
+	return orphan, tx.disposeUnlinked(orphan, UnlinkToOrphan)
+}
+
 // CloneToTrash puts a clone of a regular file into the trash, as if its primary name had been replaced. It checks no
 // quota and emits no change event. TruncatedCopies lists the clone if truncated is set. prepare may add attributes to the
 // clone, which still counts as linked then. It returns fsapi.FileTooBig, and changes nothing, above maxExtents.

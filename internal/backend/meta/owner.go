@@ -175,12 +175,13 @@ func (a *accountant) checkOwnerQuota(o fsapi.Owner, limitKind, usedKind byte, mo
 		return err
 	}
 	used, err := a.ledgerValue(usedKind, ownerID(o))
+	exceeds := (used+more)>>a.ownerStretch > limit
 	switch {
 	case err != nil:
 		return err
-	case used+more > limit && usedKind == ledgerOwnerBytes:
+	case exceeds && usedKind == ledgerOwnerBytes:
 		return ErrOwnerQuota(o, used, limit, "bytes")
-	case used+more > limit:
+	case exceeds:
 		return ErrOwnerQuota(o, used, limit, "inodes")
 	case usedKind == ledgerOwnerBytes:
 		a.grants.forOwner(a.vol, o).Add(more)

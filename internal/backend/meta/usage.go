@@ -23,16 +23,18 @@ type accountant struct {
 	grants         *grantCounters
 
 	// Set by begin.
-	vol        fsapi.VolumeID
-	r          kv.Reader    // untracked
-	w          kv.Tx        // nil in a View
-	owners     []ownerUsage // net changes; chargeOwners checks and writes them
-	skipQuotas bool         // see Tx.SkipQuotas
-	exempt     *Inode       // see Tx.SkipQuotasOf
-	overdraft  fsapi.Usage  // see SetOverdraft
-	reserved   Reservations // see SetReservations
-	encroached bool         // see UsesReservation
-	err        error        // first error of accountInode; chargeOwners returns it
+	vol          fsapi.VolumeID
+	r            kv.Reader    // untracked
+	w            kv.Tx        // nil in a View
+	owners       []ownerUsage // net changes; chargeOwners checks and writes them
+	skipQuotas   bool         // see Tx.SkipQuotas
+	exempt       *Inode       // see Tx.SkipQuotasOf
+	overdraft    fsapi.Usage  // see SetOverdraft
+	stretch      uint8        // how often directory and volume quotas are doubled: see StretchQuotas
+	ownerStretch uint8        // the same for the quotas of owners
+	reserved     Reservations // see SetReservations
+	encroached   bool         // see UsesReservation
+	err          error        // first error of accountInode; chargeOwners returns it
 
 	key []byte // scratch
 }
@@ -42,6 +44,7 @@ func (a *accountant) begin(vol fsapi.VolumeID, r kv.Reader, w kv.Tx) {
 	a.vol, a.r, a.w, a.overdraft = vol, r, w, fsapi.Usage{}
 	a.owners, a.skipQuotas, a.exempt, a.err = a.owners[:0], false, nil, nil
 	a.reserved, a.encroached = nil, false
+	a.stretch, a.ownerStretch = 0, 0
 }
 
 // chargeVolume adds to the volume's usage.
@@ -134,7 +137,7 @@ func (a *accountant) checkLimit(dir fsapi.Ino, kind byte, more, limit int64) err
 	if err != nil {
 		return err
 	}
-	if used+more <= limit {
+	if (used+more)>>a.stretch <= limit {
 		a.noteLeft(dir, kind, limit-used-more)
 		if kind == usageTreeBytes {
 			a.grants.forDir(a.vol, dir).Add(more)

@@ -79,10 +79,14 @@ type Change struct {
 	Ino     Ino
 	Dir     Ino    // directory of the name; 0 for content and attr
 	Name    string // in Dir
-	FromDir Ino    // ChangeRename: where it was
+	FromDir Ino    // ChangeRename: where it was; ChangeContent: see HasOtherNames
 	From    string
 	Type    FileType
 	Off     int64  // ChangeContent: first byte changed
 	Len     int64  // ChangeContent: bytes changed; <0 to the end
 	Door    string // the protocol frontend that made the change, so that it can skip its own
 }
+
+// HasOtherNames reports whether c changed the content of a hard-linked file. The log says so by repeating Ino in FromDir,
+// which spares its readers a lookup for every other file.
+func (c *Change) HasOtherNames() bool { return c.Kind == ChangeContent && c.FromDir != 0 }

@@ -240,11 +240,14 @@ func (d *Door) firstPosition(ctx context.Context, groups []uint32, id string) (*
 var errRetained = errors.New("the feed has the position")
 
 func (d *Door) eventOf(seq uint64, c *fsapi.Change) api.Event {
-	return api.Event{
+	e := api.Event{
 		Seq: seq, Kind: changeNames[c.Kind], Ino: c.Ino.Serial(), Dir: c.Dir.Serial(), Name: c.Name, RawName: api.RawIfNotUTF8(c.Name),
-		FromDir: c.FromDir.Serial(), From: c.From, RawFrom: api.RawIfNotUTF8(c.From),
 		Door: vfs.DoorDisplayName(c.Door), Type: api.TypeName(c.Type), Volume: d.o.Feed.VolumeName(c.Volume),
 	}
+	if c.Kind == fsapi.ChangeRename {
+		e.FromDir, e.From, e.RawFrom = c.FromDir.Serial(), c.From, api.RawIfNotUTF8(c.From)
+	}
+	return e
 }
 
 // addPaths sets the paths of an event that can still be resolved, and that the caller may see.

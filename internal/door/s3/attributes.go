@@ -59,7 +59,7 @@ func (q *request) getAttributes() error {
 		out.ObjectSize = new(o.Size())
 	}
 	q.w.Header().Set("Last-Modified", httpTime(o.Attr.Mtime))
-	q.setVersionHeader(o.ID)
+	q.showVersion(o.Object)
 	return q.replyXML(http.StatusOK, out)
 }
 

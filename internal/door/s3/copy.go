@@ -63,7 +63,7 @@ func (q *request) withCopySource(use func(*copySource) error) error {
 				return err
 			}
 		}
-		if from.bucket.settings.Versioning != "" {
+		if from.mayShowID(o.Object) {
 			q.w.Header().Set("X-Amz-Copy-Source-Version-Id", o.ID)
 		}
 		return use(&copySource{from: &from, object: o})

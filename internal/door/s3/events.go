@@ -29,7 +29,7 @@ const (
 type objectEvent struct {
 	name        string // of the event
 	bucket      *bucket
-	movedDir    []string         // path of a renamed directory; replaces name and object
+	movedDir    []string         // path of a renamed directory, empty for the bucket itself; replaces name and object
 	object      *keyspace.Object // has an empty key in a bucket event
 	dir         fsapi.Ino        // nearest ancestor that still exists; 0 if none
 	modeUnknown bool             // another door removed the object and its directory, so access cannot be checked
@@ -40,9 +40,10 @@ type pathChange struct {
 	fsapi.Change
 	dir             fsapi.Ino
 	names           []string
-	removedDirs     int    // number of leading names whose directories were removed since
-	isFormer        bool   // the path is from before a directory above the file was moved
-	dirRemovedBySeq uint64 // if deferred: a feed batch by which dir had been removed
+	removedDirs     int     // number of leading names whose directories were removed since
+	isFormer        bool    // the path is from before a directory above the file was moved
+	renamedBucket   *bucket // if the path begins with the former name of a bucket
+	dirRemovedBySeq uint64  // if deferred: a feed batch by which dir had been removed
 }
 
 type volumeInode struct {
@@ -87,7 +88,14 @@ var errBehind = fsapi.Errorf(fsapi.NotExist, "too many files were removed or mov
 func (t *eventTranslator) translate(ctx context.Context, seq uint64, changes []fsapi.Change) ([]objectEvent, error) {
 	t.found, t.seen = nil, map[[3]string]bool{}
 	for i := range changes {
-		for _, change := range t.affectedPaths(&changes[i]) {
+		paths, err := t.linkedPaths(ctx, &changes[i])
+		if err != nil {
+			return nil, err
+		}
+		if paths == nil {
+			paths = t.affectedPaths(&changes[i])
+		}
+		for _, change := range paths {
 			former, err := t.formerPaths(ctx, &change)
 			if err != nil {
 				return nil, err
@@ -175,6 +183,23 @@ func (t *eventTranslator) affectedPaths(c *fsapi.Change) (list []pathChange) {
 	return list
 }
 
+// linkedPaths returns all names of a hard-linked file whose content c changes, and nil for any other change.
+func (t *eventTranslator) linkedPaths(ctx context.Context, c *fsapi.Change) (list []pathChange, err error) {
+	if !c.HasOtherNames() {
+		return nil, nil
+	}
+	fs, _, err := t.door.opts.Volumes.Volume(t.door.opts.Feed.VolumeName(c.Volume))
+	lister, ok := fs.(vfs.LinkLister)
+	if err != nil || !ok {
+		return nil, ifTransient(err)
+	}
+	links, err := lister.HardLinks(ctx, c.Ino)
+	for _, l := range links {
+		list = append(list, pathChange{Change: *c, dir: l.Dir, names: []string{l.Name}})
+	}
+	return list, ifTransient(err)
+}
+
 func madeByS3(c *fsapi.Change) bool {
 	name, _, _ := strings.Cut(vfs.DoorDisplayName(c.Door), ":")
 	return name == doorName
@@ -220,7 +245,7 @@ func (t *eventTranslator) resolveEvent(ctx context.Context, change *pathChange) 
 	if err != nil || t.door.opts.Feed.VolumeName(change.Volume) == "" { // a deleted volume has no name, and is not the default one
 		return h, err
 	}
-	if change.Kind == fsapi.ChangeContent {
+	if change.Kind == fsapi.ChangeContent && change.dir == 0 {
 		if change.dir, change.names[0], err = fs.Parent(ctx, change.Ino); err != nil {
 			return h, err
 		}
@@ -233,17 +258,23 @@ func (t *eventTranslator) resolveEvent(ctx context.Context, change *pathChange) 
 		return h, err
 	}
 	names := slices.Concat(strings.FieldsFunc(path, func(c rune) bool { return c == '/' }), change.names)
-	name := volume
+	name, moved := volume, change.Type == fsapi.TypeDirectory && change.From != ""
 	if _, first, err := t.door.opts.Volumes.Volume(""); err == nil && first == volume {
-		if name, names = names[0], names[1:]; len(names) == 0 && change.Type == fsapi.TypeDirectory {
-			return t.bucketEvent(ctx, change, name)
+		name, names = names[0], names[1:]
+	}
+	if len(names) == 0 && change.Type == fsapi.TypeDirectory {
+		err = ifTransient(t.addBucketEvent(ctx, change, name))
+		if err == nil && moved && change.Kind == fsapi.ChangeRemove {
+			change.renamedBucket, err = t.door.openRenamedBucket(ctx, fs, volume, name, change.Ino)
 		}
 	}
-	moved := change.Type == fsapi.TypeDirectory && change.From != ""
-	if len(names) == 0 || change.Type != fsapi.TypeRegular && !moved {
-		return h, nil
+	if err != nil || !moved && (len(names) == 0 || change.Type != fsapi.TypeRegular) {
+		return h, err
 	}
-	b, err := t.door.openBucket(ctx, name)
+	b := change.renamedBucket
+	if b == nil {
+		b, err = t.door.openBucket(ctx, name)
+	}
 	if err != nil || b.volume != volume || !t.wantsBucket(b) {
 		return h, err
 	}
@@ -252,29 +283,32 @@ func (t *eventTranslator) resolveEvent(ctx context.Context, change *pathChange) 
 		h.movedDir = names
 		return h, nil
 	}
-	h.name, h.object, err = classifyChange(ctx, t.door.keysOf(b, t.door.serverCred), &change.Change, names)
+	keys, err := t.door.eventKeysOf(ctx, b)
+	if err == nil {
+		h.name, h.object, err = classifyChange(ctx, keys, &change.Change, names)
+	}
 	return h, err
 }
 
-// bucketEvent is resolveEvent for a top directory of the default volume.
-func (t *eventTranslator) bucketEvent(ctx context.Context, change *pathChange, name string) (h objectEvent, err error) {
-	h.name = bucketCreated
+// addBucketEvent adds the event of a change of a top directory of the default volume.
+func (t *eventTranslator) addBucketEvent(ctx context.Context, change *pathChange, name string) (err error) {
+	h := objectEvent{name: bucketCreated, object: &keyspace.Object{}}
 	h.bucket, err = t.door.openBucket(ctx, name)
 	if change.Kind == fsapi.ChangeRemove {
 		if err == nil || toAPIError(err).Code != "NoSuchBucket" || strings.HasPrefix(name, ".") {
-			return h, err
+			return err
 		}
 		h.name, h.bucket, err = bucketRemoved, &bucket{name: name, authorizer: &access.Bucket{Name: name}}, nil
 	}
-	if err == nil && t.wantsBucket(h.bucket) {
-		h.object = &keyspace.Object{}
+	if err != nil || !t.wantsBucket(h.bucket) {
+		return err
 	}
-	return h, err
+	return t.add(h)
 }
 
 // classifyChange returns the event name and object for a change of the file at names in the bucket. The object is nil
 // if there is no event.
-func classifyChange(ctx context.Context, keys *keyspace.Bucket, c *fsapi.Change, names []string) (string, *keyspace.Object, error) {
+func classifyChange(ctx context.Context, keys eventKeys, c *fsapi.Change, names []string) (string, *keyspace.Object, error) {
 	if n := len(names); n > 2 && names[n-3] == vfs.VersionsName { // in history, only a new delete marker is an event
 		attr, err := keys.FS.Getattr(ctx, c.Ino)
 		if err != nil || c.Kind == fsapi.ChangeRemove {
@@ -300,7 +334,7 @@ func classifyChange(ctx context.Context, keys *keyspace.Bucket, c *fsapi.Change,
 	if err != nil || key == "" {
 		return "", nil, err
 	}
-	o, err := keys.Find(ctx, key)
+	o, err := keys.findPresent(ctx, key)
 	switch {
 	case c.Kind != fsapi.ChangeRemove:
 		return objectCreated, o, err
@@ -347,7 +381,7 @@ func (oe *objectEvent) toRecord(opts *Options) eventRecord {
 	if oe.name == objectCreated {
 		e.S3.Object.Size, e.S3.Object.ETag = o.Size(), o.ETag()
 	}
-	if b.settings.Versioning != "" && o.Key != "" {
+	if b.settings.Versioning != "" && o.Key != "" && (oe.name != objectCreated || !b.isUnshownSave(o)) { // marking each would keep every temporary file
 		e.S3.Object.Version = o.ID
 	}
 	return e

@@ -6,19 +6,19 @@ import (
 	"slices"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
-	"github.com/strakefs/strake/internal/door/s3/keyspace"
 	"github.com/strakefs/strake/internal/vfs"
 )
 
 // The rename of a directory is one change in the feed, but removes and creates every key below it. Copies and clones of
 // a tree also end with such a rename. This file finds those keys by reading the tree as it is now. A file that has left it
-// since is found by its own, later change.
+// since is found by its own, later change. A bucket is such a directory too, and takes its notification rules along.
 
 // recentMove is a renamed directory whose tree was read after later changes.
 type recentMove struct {
 	dir    fsapi.Ino // its old path is names, from here
 	names  []string
-	readAt uint64 // the feed's last batch once the tree had been read
+	bucket *bucket // if the old path is in a bucket that was renamed
+	readAt uint64  // the feed's last batch once the tree had been read
 }
 
 // addMovedTree adds the events of one side of a directory's rename. base has its bucket and path.
@@ -26,7 +26,11 @@ func (t *eventTranslator) addMovedTree(ctx context.Context, change *pathChange, 
 	if slices.Contains(base.movedDir, vfs.VersionsName) { // history stays at its keys
 		return nil
 	}
-	w := movedTree{t: t, keys: t.door.keysOf(base.bucket, t.door.serverCred), kind: change.Kind, base: base}
+	keys, err := t.door.eventKeysOf(ctx, base.bucket)
+	if err != nil {
+		return ifTransient(err)
+	}
+	w := movedTree{t: t, keys: keys, kind: change.Kind, base: base}
 	if err := w.walk(ctx, change.Ino, base.movedDir); err != nil || change.Kind != fsapi.ChangeRemove {
 		return err
 	}
@@ -38,7 +42,7 @@ func (t *eventTranslator) addMovedTree(ctx context.Context, change *pathChange, 
 		t.moves = map[volumeInode][]recentMove{}
 	}
 	moved := volumeInode{change.Volume, change.Ino}
-	t.moves[moved] = append(t.moves[moved], recentMove{change.dir, change.names, last})
+	t.moves[moved] = append(t.moves[moved], recentMove{change.dir, change.names, change.renamedBucket, last})
 	return nil
 }
 
@@ -72,7 +76,7 @@ func (t *eventTranslator) pathsBefore(dir volumeInode, below pathChange) (list [
 	for _, m := range t.moves[dir] {
 		former := below
 		former.dir, former.names, former.isFormer = m.dir, slices.Concat(m.names, below.names), true
-		former.removedDirs = len(former.names) - 1
+		former.removedDirs, former.renamedBucket = len(former.names)-1, m.bucket
 		list = append(list, former)
 	}
 	return list
@@ -81,7 +85,7 @@ func (t *eventTranslator) pathsBefore(dir volumeInode, below pathChange) (list [
 // movedTree reads the objects below a renamed directory.
 type movedTree struct {
 	t       *eventTranslator
-	keys    *keyspace.Bucket
+	keys    eventKeys
 	kind    fsapi.ChangeKind
 	base    objectEvent
 	entries int // read so far

@@ -51,7 +51,7 @@ func (q *request) sendObject(o *objectReader) error {
 	h := q.w.Header()
 	o.setHeaders(h)
 	h.Set("Accept-Ranges", "bytes")
-	q.setVersionHeader(o.ID)
+	q.showVersion(o.Object)
 	q.setLockHeaders(o.Object)
 	if strings.EqualFold(q.r.Header.Get("X-Amz-Checksum-Mode"), "ENABLED") {
 		o.setChecksumHeaders(h, part)

@@ -185,7 +185,8 @@ func (l *listener) followFeed(ctx context.Context, feed GroupFeed, from uint64, 
 	name := l.q.bucketName
 	t := &eventTranslator{
 		door: l.q.Door, feed: feed, limit: maxListenerDeferred,
-		wantsBucket: func(b *bucket) bool { return name == "" || b.name == name },
+		// No policy is left to say who may see the former keys of a renamed bucket. Its own removal is an event.
+		wantsBucket: func(b *bucket) bool { return !b.isRenamed() && (name == "" || b.name == name) },
 	}
 	return feed.Follow(ctx, from, func(seq uint64, changes []fsapi.Change) error {
 		if b := l.q.bucket; b != nil { // looking a change up may cost calls to another group

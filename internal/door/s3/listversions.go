@@ -23,6 +23,7 @@ func (q *request) listVersions() error {
 	if err := l.fill(w, v.appendKey); err != nil {
 		return err
 	}
+	q.keys().Show(q.ctx, v.unshown...) // a file that is being written is listed all the same
 	var out struct {
 		XMLName             xml.Name `xml:"http://s3.amazonaws.com/doc/2006-03-01/ ListVersionsResult"`
 		Name                string
@@ -57,6 +58,7 @@ type versionPage struct {
 	q          *request
 	marker     string // id or name of the previous page's last version; may be ""
 	nextMarker string
+	unshown    []*keyspace.Object // listed saves of a mount
 }
 
 // appendKey appends as many versions of a key as fit, and returns their number.
@@ -68,6 +70,9 @@ func (v *versionPage) appendKey(e *keyspace.Entry) (int, error) {
 			return false
 		}
 		v.appendVersion(o, first)
+		if v.q.bucket.isUnshownSave(o) {
+			v.unshown = append(v.unshown, o)
+		}
 		v.nextMarker, position, first = o.ID, o.Name, false
 		n++
 		return true

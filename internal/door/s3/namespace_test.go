@@ -17,6 +17,7 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/blobtest"
+	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/mem"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
@@ -32,6 +33,7 @@ import (
 type volumeRig struct {
 	*rig
 	local      *local.FS
+	engine     kv.Engine
 	meta       *meta.Store
 	volume     fsapi.VolumeID
 	web, mount otherDoor
@@ -55,7 +57,7 @@ func newUnversionedRig(t *testing.T) *volumeRig {
 	t.Helper()
 	engine, err := mem.Open(mem.Options{})
 	must(t, err)
-	r := &volumeRig{rig: newRig(t)}
+	r := &volumeRig{rig: newRig(t), engine: engine}
 	r.meta, err = meta.Open(t.Context(), engine, meta.Options{})
 	must(t, err)
 	store, err := blob.New(blob.Options{Index: r.meta, Keys: blobtest.Keys{Cipher: fsapi.CipherAES256GCM}, Drives: blob.NewDriveSet(blobtest.NewDrive(1))})

@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"maps"
 	"mime/multipart"
 	"net/http"
 	"net/http/httptest"
@@ -18,6 +20,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
+	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
@@ -111,15 +114,114 @@ func TestConstantSavesAreThrottled(t *testing.T) {
 	}
 }
 
-func TestSaveAtFullQuota(t *testing.T) {
+// outlives requires that all versions of a key that a client has listed are unchanged after change.
+func (r *volumeRig) outlives(key string, change func() error) {
+	r.t.Helper()
+	before := r.history(key)
+	must(r.t, change())
+	if after := r.history(key); len(after) <= len(before) || !slices.Equal(after[len(after)-len(before):], before) {
+		r.t.Fatalf("%s had the versions %.40q, and has %.40q", key, before, after)
+	}
+}
+
+func TestShownSavesAreKept(t *testing.T) {
 	r := newVolumeRig(t)
-	must(t, r.mount.put("../db", strings.Repeat("x", 600_000)))
-	must(t, r.mount.rename("../db", "db"))
-	must(t, r.local.SetQuota(t.Context(), fsapi.Root, r.mount.ino(""), local.Quota{Bytes: 1_000_000}))
-	before := r.history("db")[0]
-	must(t, r.mount.write("db", "y", 0))
-	if after := r.history("db"); len(after) != 1 || after[0].ID == before.ID {
-		t.Errorf("%d versions, and the id %s has become %s", len(after), before.ID, after[0].ID)
+	ctx, m := t.Context(), r.mount
+	exchange := func(key string) error {
+		must(t, m.write("other", "exchanged", 0))
+		return r.local.Rename(ctx, m.c, m.ino(""), key, m.ino(""), "other", vfs.RenameExchange)
+	}
+	for name, change := range map[string]func(key string) error{
+		"removed":     m.remove,
+		"renamed":     func(key string) error { return m.rename(key, "new-"+key) },
+		"overwritten": func(key string) error { return m.write(key, "new", 0) },
+		"exchanged":   exchange,
+		"stripped":    func(key string) error { return r.local.Removexattr(ctx, m.c, m.ino(key), vfs.ObjectXattr) },
+	} {
+		for _, body := range []string{"", "temporary"} {
+			key := fmt.Sprint(len(body), name)
+			must(t, m.write(key, body, 0))
+			r.outlives(key, func() error { return change(key) })
+		}
+	}
+
+	for range 40 {
+		must(t, m.write("log", "x", vfs.OpenAppend))
+	}
+	line := func() error { return m.write("log", "x", vfs.OpenAppend) }
+	r.outlives("log", line)
+	must(t, line())
+	must(t, r.local.Syncfs(ctx))
+	before, err := m.stat("log")
+	must(t, err)
+	head, err := r.HeadObject(ctx, &s3.HeadObjectInput{Bucket: box(), Key: aws.String("log")})
+	must(t, err)
+	if after, _ := m.stat("log"); !after.Ctime.Equal(before.Ctime) {
+		t.Error("a read has changed the ctime")
+	}
+	must(t, line())
+	old, err := r.HeadObject(ctx, &s3.HeadObjectInput{Bucket: box(), Key: aws.String("log"), VersionId: head.VersionId})
+	if must(t, err); head.VersionId == nil || *old.ETag != *head.ETag {
+		t.Errorf("the version %v has changed", head.VersionId)
+	}
+}
+
+// A version that is current again was listed only while it was an old one.
+func TestPromotedSaveIsKept(t *testing.T) {
+	r := newVolumeRig(t)
+	for range 40 {
+		must(t, r.mount.write("log", "x", vfs.OpenAppend))
+	}
+	r.put("log", "uploaded")
+	all := r.history("log")
+	r.deleteVersion("log", all[0].ID)
+	must(t, r.mount.write("log", "y", vfs.OpenAppend))
+	if got := r.history("log")[1]; got != all[1] {
+		t.Errorf("the newest old version is %v, want %v", got, all[1])
+	}
+}
+
+func TestMovedDirectoryLeavesItsSaves(t *testing.T) {
+	r := newVolumeRig(t)
+	m := r.mount
+	must(t, m.batch(vfs.Op{Kind: vfs.OpMkdir, Path: inBox("a/sub"), Parents: true}))
+	must(t, m.write("a/sub/shown", "shown", 0))
+	must(t, m.write("a/twice", "one", 0))
+	must(t, m.write("a/twice", "two", 0))
+	must(t, m.write("a/young", "young", 0))
+	r.outlives("a/sub/shown", func() error { return m.rename("a", "b") })
+	r.has("a/twice", "- two one")
+	r.has("a/young", "")
+	r.has("b/twice", "two")
+	r.outlives("b/sub/shown", func() error { return m.rename("b", "a") })
+	r.has("a/sub/shown", "shown - shown")
+	r.outlives("a/twice", func() error { return m.rename("a", "../.outside") })
+}
+
+func TestSaveAtFullQuota(t *testing.T) {
+	const size = 6000
+	full := func() *volumeRig {
+		r := newVolumeRig(t)
+		must(t, r.mount.put("../d/db", strings.Repeat("x", size)))
+		must(t, r.mount.rename("../d", "d"))
+		must(t, r.local.SetQuota(t.Context(), fsapi.Root, r.mount.ino(""), local.Quota{Bytes: 10_000}))
+		return r
+	}
+	r := full()
+	must(t, r.mount.write("d/db", "y", 0))
+	if n := len(r.history("d/db")); n != 1 {
+		t.Errorf("a save that nobody has seen left %d versions", n)
+	}
+	r.outlives("d/db", func() error { return r.mount.write("d/db", "z", 0) })
+	r.outlives("d/db", func() error { return r.mount.write("d/db", strings.Repeat("z", size), vfs.OpenTrunc) })
+	before := r.history("d/db")
+	fails(t, fsapi.Quota, r.mount.write("d/db", "beyond twice the quota", 0))
+	if !slices.Equal(r.history("d/db"), before) {
+		t.Error("a refused write has changed the versions")
+	}
+	for from, to := range map[string]string{"d/db": "d/new", "d": "new"} {
+		r = full()
+		r.outlives("d/db", func() error { return r.mount.rename(from, to) })
 	}
 }
 
@@ -240,64 +342,93 @@ func TestUploadsOutlastAnEmptiedBucket(t *testing.T) {
 	must(t, r.mount.remove(""))
 }
 
-// storedFeed is a feed that ends after the changes that it has.
+// storedFeed is the feed of a log, which ends after the changes that it has.
 type storedFeed struct {
-	*changes
+	log kv.Engine
 	end context.CancelFunc
 }
 
+func (f storedFeed) Last() uint64 { return uint64(f.log.LastSeq()) }
+
+func (f storedFeed) VolumeName(fsapi.VolumeID) string { return "main" }
+
 func (f storedFeed) Follow(ctx context.Context, from uint64, fn func(uint64, []fsapi.Change) error) error {
-	last := f.Last()
-	return f.changes.Follow(ctx, from, func(seq uint64, list []fsapi.Change) error {
-		if seq == last {
-			defer f.end()
+	defer f.end()
+	tail, err := f.log.Tail(kv.Seq(from))
+	if err != nil {
+		return err
+	}
+	defer tail.Close()
+	for last := f.Last(); from <= last; from++ {
+		b, errNext := tail.Next(ctx)
+		list, err := meta.Changes(b)
+		if err := errors.Join(errNext, err, fn(from, list)); err != nil {
+			return err
 		}
-		return fn(seq, list)
-	})
+	}
+	return context.Canceled
 }
 
-// A webhook that mirrors the keys stays right, also if it hears of changes only when all are over.
-func TestWebhookFollowsTrees(t *testing.T) {
-	r := newUnversionedRig(t)
-	var mu sync.Mutex
-	keys, largest := map[string]bool{}, 0
+// mirror is a webhook that keeps the last event of each object that exists.
+type mirror struct {
+	r       *volumeRig
+	cursors *records
+
+	mu      sync.Mutex
+	objects map[string]eventRecord // by key, which outside box follows the bucket's name and a colon
+	largest int                    // number of events in a call
+}
+
+func newMirror(r *volumeRig) *mirror {
+	t := r.t
+	w := &mirror{r: r, cursors: &records{m: map[string][]byte{}}, objects: map[string]eventRecord{}}
 	hook := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, req *http.Request) {
 		var in struct{ Records []eventRecord }
 		if err := json.NewDecoder(req.Body).Decode(&in); err != nil {
 			t.Error(err)
 		}
-		mu.Lock()
-		defer mu.Unlock()
-		largest = max(largest, len(in.Records))
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.largest = max(w.largest, len(in.Records))
 		for _, e := range in.Records {
-			if keys[e.S3.Object.Key] = true; e.Name != objectCreated {
-				delete(keys, e.S3.Object.Key)
+			key := strings.TrimPrefix(e.S3.Bucket.Name+":"+e.S3.Object.Key, "box:")
+			if w.objects[key] = e; e.Name != objectCreated {
+				delete(w.objects, key)
 			}
 		}
 	}))
-	defer hook.Close()
-	feed, cursors := newChanges(r.local), &records{m: map[string][]byte{}}
-	r.door.opts.Webhooks, r.door.opts.Feed, r.door.opts.Cursors = map[string]Webhook{"index": {URL: hook.URL}}, feed, cursors
+	t.Cleanup(hook.Close)
+	r.door.opts.Webhooks, r.door.opts.Feed, r.door.opts.Cursors = map[string]Webhook{"index": {URL: hook.URL}}, storedFeed{log: r.engine}, w.cursors
 	_, err := r.PutBucketNotificationConfiguration(t.Context(), &s3.PutBucketNotificationConfigurationInput{
 		Bucket: box(), NotificationConfiguration: &types.NotificationConfiguration{QueueConfigurations: []types.QueueConfiguration{{
 			QueueArn: aws.String(hookARN + "index"), Events: []types.Event{"s3:ObjectCreated:*", "s3:ObjectRemoved:*"},
 		}}},
 	})
 	must(t, err)
-	after := func(change func(), want ...string) {
-		t.Helper()
-		must(t, cursors.PutSetting(t.Context(), cursorKey("index", 0), fmt.Append(nil, feed.Last()+1)))
-		change()
-		ctx, end := context.WithCancel(t.Context())
-		r.door.opts.Feed = storedFeed{feed, end}
-		r.door.RunWebhook(ctx, "index")
-		mu.Lock()
-		defer mu.Unlock()
-		if len(keys) != len(want) || slices.ContainsFunc(want, func(key string) bool { return !keys[key] }) {
-			t.Fatalf("the webhook knows of %v, want %q", keys, want)
-		}
+	return w
+}
+
+// after delivers the events of a change when it is over, and requires that the webhook then knows of the objects want.
+func (w *mirror) after(change func(), want ...string) {
+	t := w.r.t
+	t.Helper()
+	must(t, w.cursors.PutSetting(t.Context(), cursorKey("index", 0), fmt.Append(nil, w.r.engine.LastSeq()+1)))
+	change()
+	ctx, end := context.WithCancel(t.Context())
+	w.r.door.opts.Feed = storedFeed{w.r.engine, end}
+	w.r.door.RunWebhook(ctx, "index")
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if got := slices.Sorted(maps.Keys(w.objects)); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+		t.Fatalf("the webhook knows of %q, want %q", got, want)
 	}
-	m := r.mount
+}
+
+// A webhook that mirrors the keys stays right, also if it hears of changes only when all are over.
+func TestWebhookFollowsTrees(t *testing.T) {
+	r := newUnversionedRig(t)
+	w := newMirror(r)
+	m, after := r.mount, w.after
 	after(func() { r.put("a/x", "x"); r.put("a/sub/y", "y") }, "a/x", "a/sub/y")
 	after(func() { must(t, m.rename("a", "b")) }, "b/x", "b/sub/y")
 	after(func() {
@@ -324,8 +455,63 @@ func TestWebhookFollowsTrees(t *testing.T) {
 	}
 	must(t, m.batch(many...))
 	after(func() { must(t, m.rename("../many", "many")) }, want...)
-	if largest > eventsPerCall {
-		t.Errorf("a call had %d events", largest)
+	if w.largest > eventsPerCall {
+		t.Errorf("a call had %d events", w.largest)
+	}
+}
+
+func TestWebhookFollowsBuckets(t *testing.T) {
+	r := newUnversionedRig(t)
+	w, m, long := newMirror(r), r.mount, strings.Repeat("n", 300)
+	in := func(buckets ...string) (list []string) {
+		for _, b := range buckets {
+			list = append(list, b+"x", b+"d/y", b+long)
+		}
+		return list
+	}
+	w.after(func() { r.put("x", "x"); r.put("d/y", "y"); r.put(long, "z") }, in("")...)
+	w.after(func() {
+		_, err := r.local.Clone(t.Context(), fsapi.Root, "/box", "/copy", nil)
+		must(t, err)
+	}, in("", "copy:")...)
+	w.after(func() { must(t, m.rename("../copy", "../new")) }, in("", "new:")...)
+	w.after(func() { must(t, m.rename("../new", "../a")); must(t, m.rename("../a", "../b")) }, in("", "b:")...)
+	w.after(func() { must(t, m.rename("../b", "../.hidden")) }, in("")...)
+	w.after(func() { must(t, m.rename("../.hidden", "../b")) }, in("", "b:")...)
+	w.after(func() { must(t, m.rename("../b", "../c")); must(t, m.remove("../c/d")) }, append(in(""), "c:x", "c:"+long)...)
+	w.after(func() { // another bucket takes the name
+		must(t, m.rename("../box", "../old"))
+		must(t, m.rename("../c", "../box"))
+	}, append(in("old:"), "x", long)...)
+}
+
+func TestEventHasNoIDThatMayVanish(t *testing.T) {
+	r := newVolumeRig(t)
+	w := newMirror(r)
+	w.after(func() { r.put("uploaded", "x"); must(t, r.mount.write("saved", "x", 0)) }, "uploaded", "saved")
+	if uploaded, saved := w.objects["uploaded"].S3.Object.Version, w.objects["saved"].S3.Object.Version; uploaded == "" || saved != "" {
+		t.Errorf("the upload has the id %q, and the save %q", uploaded, saved)
+	}
+}
+
+func TestWebhookFollowsHardLinks(t *testing.T) {
+	r := newUnversionedRig(t)
+	r.door.opts.Volumes = one{r.local} // which lists links
+	w, m := newMirror(r), r.mount
+	w.after(func() {
+		must(t, m.put("../first", "one"))
+		must(t, m.batch(vfs.Op{Kind: vfs.OpMkdir, Path: inBox("d")}))
+		for _, key := range []string{"a", "d/b"} {
+			must(t, m.batch(vfs.Op{Kind: vfs.OpLink, Path: "/first", To: inBox(key)}))
+		}
+	}, "a", "d/b")
+	for _, name := range []string{"../first", "d/b"} {
+		w.after(func() { must(t, m.write(name, "+", vfs.OpenAppend)); must(t, r.local.Syncfs(t.Context())) }, "a", "d/b")
+		for key, e := range w.objects {
+			if want := int64(len(r.get(key))); e.S3.Object.Size != want {
+				t.Errorf("after a write to %s, %s has %d bytes, want %d", name, key, e.S3.Object.Size, want)
+			}
+		}
 	}
 }
 

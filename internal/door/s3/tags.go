@@ -112,7 +112,7 @@ func (q *request) getTags() error {
 	if err != nil {
 		return err
 	}
-	q.setVersionHeader(o.ID)
+	q.showVersion(o)
 	return q.replyTags(o.Record.Tags)
 }
 
@@ -143,7 +143,7 @@ func (q *request) changeTags(action string, status int) error {
 	if err := q.updateRecord(o, action, list, func(r *objectmeta.Record) { r.Tags = list }); err != nil {
 		return err
 	}
-	q.setVersionHeader(o.ID)
+	q.showVersion(o)
 	return q.replyEmpty(status)
 }
 

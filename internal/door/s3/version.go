@@ -15,6 +15,23 @@ func (q *request) setVersionHeader(id string) {
 	}
 }
 
+// isUnshownSave reports whether a mount might still replace o without keeping it: see keyspace.Bucket.Show.
+func (b *bucket) isUnshownSave(o *keyspace.Object) bool {
+	return b.settings.Versioning != "" && o.IsUnshownSave(b.settings.versioningEnabled())
+}
+
+// mayShowID reports whether the bucket has version ids, and makes sure that the one of o stays valid.
+func (q *request) mayShowID(o *keyspace.Object) bool {
+	return q.bucket.settings.Versioning != "" && (!q.bucket.isUnshownSave(o) || q.keys().Show(q.ctx, o))
+}
+
+// showVersion sets x-amz-version-id for an object that was looked up, if mayShowID.
+func (q *request) showVersion(o *keyspace.Object) {
+	if q.mayShowID(o) {
+		q.setVersionHeader(o.ID)
+	}
+}
+
 // setNewVersionHeader reports the id of a new object, unless it is the null version.
 func (q *request) setNewVersionHeader(rec *record) {
 	if rec.Version != "" {

@@ -8,3 +8,6 @@ func (fs *FS) ResumeAndExpire() { fs.trashRestorer.resumeAndExpire(fs) }
 
 // ExtentsPerTx is how many extents a restore copies in one transaction.
 const ExtentsPerTx = extentsPerTx
+
+// MaxClonedExtents is how many extents a version can take in one transaction.
+const MaxClonedExtents = maxClonedExtents

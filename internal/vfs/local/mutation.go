@@ -30,7 +30,7 @@ type mutation struct {
 	foundQuota    bool   // set underQuota for the next attempt
 	dryRun        bool   // roll back instead of committing
 	submitted     bool   // the last run of the transaction went on to commit, so an error leaves its outcome open
-	dropsSave     bool   // a mount's rename leaves no version of its own save at the old key
+	dropsSave     bool   // a mount's rename leaves no version of its unshown saves at their old keys
 	putBytes      int64  // the data that the mutation adds
 	afterInstall  func() // if set, called after the caches are updated, with the locks held
 
@@ -68,6 +68,7 @@ const (
 	needFlush                     // the data written before the call is committed
 	needQuiesce                   // nothing is dirty, and node.io and node.flushMu are held
 	needClone                     // its point-in-time readers have moved to a clone (see stable.go)
+	needStaged                    // it has the staged clones that the transaction wants (see versionstage.go)
 )
 
 // inodeUse is an inode that a mutation reads or changes.
@@ -77,6 +78,7 @@ type inodeUse struct {
 	want, have  needs
 	lockedEarly bool // node.ns was taken before the transaction began
 	deleted     bool // it could not be pinned
+	staged      stagedClones
 	inodeState
 }
 
@@ -92,6 +94,7 @@ type inodeState struct {
 	nlink        uint32
 
 	created, attrsSet, atimeSet, overwritten bool
+	stagedTaken                              int             // how many of its staged clones have been asked for
 	truncated                                bool            // even to the size that it had
 	shrunk                                   bool            // truncated to a smaller size
 	madeCurrent                              bool            // it has become the current S3 version of a key
@@ -123,6 +126,7 @@ func (fs *FS) newMutation(ctx context.Context, c *fsapi.Cred, kind vfs.OpKind) *
 // close unpins the nodes and recycles m.
 func (m *mutation) close() {
 	for _, u := range m.uses {
+		u.staged.release()
 		if u.n != nil {
 			u.n.unpin()
 			if u.keep == meta.UnlinkToTrash && !u.n.isDir() { // unlikely to be used again
@@ -236,6 +240,9 @@ func (m *mutation) attempt(ctx context.Context, apply func(x *txOp) error) error
 	defer m.unlockNodes()
 	for _, u := range m.uses {
 		if err := m.pinAndFlush(ctx, u); err != nil {
+			return err
+		}
+		if err := m.stageClones(u); err != nil {
 			return err
 		}
 	}

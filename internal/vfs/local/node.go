@@ -80,6 +80,9 @@ type node struct {
 	// changes under io and ns.
 	versionSeq atomic.Uint64
 	midSave    atomic.Bool // a mount has begun a save, and preserved the previous one (see versionsave.go)
+	// regrowTo is the size up to which a save that began with a truncation ignores quotas. Kept versions may have taken
+	// the space of the old content, and a save must not fail halfway for that.
+	regrowTo atomic.Int64
 
 	claims     atomic.Pointer[claimState] // nil: no client of NFSv4 has used the file; set once, under mu
 	activeUses atomic.Int32               // calls between beginUse and endUse, which prevent a new delegation

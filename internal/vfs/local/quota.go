@@ -132,7 +132,19 @@ func (adm *admission) admitWrite(ctx context.Context, n *node, off, length int64
 	if err := adm.space.reserve(ctx, adm, n, length); err != nil {
 		return err
 	}
+	if regrows(n, off, length) {
+		return nil
+	}
 	return adm.chargeQuotas(ctx, n, off, length, false)
+}
+
+// regrows reports whether a write stays within node.regrowTo.
+func regrows(n *node, off, length int64) bool {
+	limit := n.regrowTo.Load()
+	if limit > 0 && off == appendOffset {
+		off = n.attr().Size
+	}
+	return limit > 0 && off <= limit-length
 }
 
 // chargeQuotas is the part of admitWrite that concerns quotas. A charge for bytes that are never written takes nothing

@@ -58,8 +58,8 @@ func (fs *FS) Rename(ctx context.Context, c *fsapi.Cred, fromDir fsapi.Ino, from
 		return x.rename(source, from, in, target, to, flags)
 	}
 	err = m.run(apply)
-	if c.Door.Role == fsapi.RoleMount && !m.submitted && (isOutOfSpace(err) || fsapi.KindOf(err) == fsapi.CrossDevice) && n != nil && !n.isDir() {
-		m.dropsSave = true // its clone may be what does not fit, and the content lives on under the new name
+	if c.Door.Role == fsapi.RoleMount && !m.submitted && (isOutOfSpace(err) || fsapi.KindOf(err) == fsapi.CrossDevice) {
+		m.dropsSave = true // their clones may be what does not fit, and the content lives on under the new name
 		err = m.run(apply)
 	}
 	return err
@@ -211,6 +211,9 @@ func (x *txOp) exchange(dir *meta.Inode, name string, in, to *meta.Inode, toName
 	}
 	if first || second {
 		return fsapi.Errorf(fsapi.Invalid, "%q and %q cannot be exchanged in a bucket with versioning: rename one after the other", name, toName)
+	}
+	if err := x.versions.beforeExchange(keyFile{dir, name, in}, keyFile{to, toName, other}); err != nil {
+		return err
 	}
 	x.notifyRename(dir, name, in, to, toName)
 	x.notifyRename(to, toName, other, dir, name)

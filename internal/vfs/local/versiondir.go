@@ -201,6 +201,7 @@ type movedFile struct {
 	name      string
 	in        *meta.Inode
 	isVersion bool
+	isSave    bool // a mount wrote it, and its old key has kept it
 }
 
 // renameDir calls rename and applies the rules to every key below the directory. target is the zone of its new name.
@@ -227,6 +228,9 @@ func (v *versionTx) renameDir(from *vacatedPath, target zone, to *meta.Inode, to
 		var k objectKey
 		if err == nil {
 			k, err = v.keyOf(f.dir, f.name)
+		}
+		if err == nil && f.isSave {
+			err = v.identifySave(k, f.in, true)
 		}
 		if err == nil {
 			err = v.makeCurrent(k, f.in, f.isVersion, false)
@@ -277,23 +281,29 @@ func (t *treeMove) vacateEntry(p *vacatedPath, name string) error {
 	if in.Type == fsapi.TypeDirectory {
 		return t.vacateDir(&vacatedPath{parent: p, name: name, moved: in, zone: k.zone})
 	}
-	version, err := k.isVersion(t.v.txOp.tx, in, t.v.role)
+	f := movedFile{dir: p.moved, name: name, in: in}
+	if name == vfs.SelfName {
+		p, k.name = p.parent, p.name
+	}
+	k.dir = p.dir // vacateDir has moved any history there
+	if f.isVersion, err = k.isVersion(t.v.txOp.tx, in, t.v.role); err == nil && !f.isVersion {
+		f.isSave, err = t.v.isSavedVersion(k, in, true)
+	}
 	if err != nil {
 		return err
 	}
-	if version || t.v.role != fsapi.RoleMount && t.target.hasKeys() {
+	preserves := f.isVersion || f.isSave
+	if preserves || t.v.role != fsapi.RoleMount && t.target.hasKeys() {
 		if t.versions++; t.versions > maxMovedVersions {
 			return errTreeTooLarge()
 		}
 	} else if !t.target.hasDefaultRetention() {
 		return nil
 	}
-	t.files = append(t.files, movedFile{t.v.txOp.trackInode(p.moved), name, t.v.txOp.trackInode(in), version})
-	if !version {
+	t.v.txOp.trackInode(f.dir)
+	t.v.txOp.trackInode(in)
+	if t.files = append(t.files, f); !preserves {
 		return nil
-	}
-	if name == vfs.SelfName {
-		p, k.name = p.parent, p.name
 	}
 	if k.dir, err = t.v.tombstoneAt(p); err != nil {
 		return err

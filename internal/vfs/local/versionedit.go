@@ -193,6 +193,13 @@ func (v *versionTx) applyEdit(e objectmeta.Edit, at keyFile, history *meta.Inode
 		if err := v.moveVersion(at, f.dir, f.name); err != nil {
 			return err
 		}
+		rec, err := readObjectRecord(x.tx, at.in)
+		if err == nil && rec.IsUnshownSave() { // any listing has shown it as an old version
+			err = markShown(x, at.in, rec)
+		}
+		if err != nil && !isOutOfSpace(err) {
+			return err
+		}
 		return v.reviveDirs(x.deletedDirs)
 	case objectmeta.RenameToID:
 		return v.moveVersion(at, history, e.ID)

@@ -143,19 +143,22 @@ func (v *versionTx) cloneToHistory(k objectKey, in *meta.Inode) error {
 	if err != nil || name == "" {
 		return err
 	}
-	history, err := v.historyDir(k, true, in)
+	rec, err := readObjectRecord(v.txOp.tx, in)
 	if err != nil {
 		return err
 	}
-	cloned, err := v.cloneVersion(in, history, name)
-	if err == nil && !cloned {
-		kind := fsapi.FileTooBig
-		if v.txOp.op.Kind == vfs.OpRename {
-			kind = fsapi.CrossDevice // mv(1) copies then
+	isSave := v.role == fsapi.RoleMount && !rec.HasStamp()
+	clone := func() error {
+		history, err := v.historyDir(k, true, in)
+		if err != nil {
+			return err
 		}
-		return fsapi.Errorf(kind, "keeping the version of %q would clone more than %d extents at once: copy it, and remove the original", k.name, maxClonedExtents)
+		return v.cloneVersion(in, history, name, !isSave || rec.Shown)
 	}
-	return err
+	if isSave && rec.Shown { // a client's read must not make the mount's next write fail
+		return meta.StretchQuotas(v.txOp.tx, clone)
+	}
+	return clone()
 }
 
 // moveToHistory preserves the current version of k, which is about to lose its name. moved reports that the file itself
@@ -181,9 +184,7 @@ func (v *versionTx) moveToHistory(k objectKey, dir *meta.Inode, name string, in 
 func (v *versionTx) makeNoncurrent(f keyFile, history *meta.Inode, oldName string) (moved bool, err error) {
 	dir, name, in := f.dir, f.name, f.in
 	if v.isWritableElsewhere(in) {
-		if cloned, err := v.cloneVersion(in, history, oldName); err != nil || cloned {
-			return false, err
-		}
+		return false, v.cloneVersion(in, history, oldName, true)
 	}
 	v.txOp.notify(fsapi.Change{Kind: fsapi.ChangeRemove, Ino: in.Ino, Dir: dir.Ino, Name: name, Type: in.Type})
 	v.txOp.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.Ino, Dir: history.Ino, Name: oldName, Type: in.Type})
@@ -262,37 +263,47 @@ func (v *versionTx) createLike(dir *meta.Inode, name string, like *meta.Inode) (
 	return in, cmp.Or(v.copyXattrs(like, in), v.copyPolicy(like, in))
 }
 
-// cloneVersion creates a file that shares the extents of in and looks identical to S3. It does nothing and reports
-// false if that would exceed maxClonedExtents.
-func (v *versionTx) cloneVersion(in, dir *meta.Inode, name string) (bool, error) {
+// cloneContent is createLike for a file that shares the extents of in. Beyond maxClonedExtents it needs mayStage.
+func (v *versionTx) cloneContent(in, dir *meta.Inode, name string, mayStage bool) (*meta.Inode, error) {
 	v.txOp.requestQuiesce(in)
 	budget := maxClonedExtents - v.clonedExtents
 	exts, err := v.txOp.tx.Extents(in.Ino, 0, fsapi.MaxFileSize, budget+1)
-	if err != nil || len(exts) > budget {
-		return false, err
+	switch {
+	case err != nil:
+		return nil, err
+	case len(exts) > budget && mayStage:
+		return v.linkStaged(dir, name, in)
+	case len(exts) > budget:
+		return nil, errTooFragmented(v.txOp, name)
 	}
 	v.clonedExtents += len(exts)
 	created, err := v.createLike(dir, name, in)
 	if err == nil && len(exts) > 0 {
 		err = v.txOp.tx.SetExtents(created, 0, exts[len(exts)-1].End(), exts)
 	}
+	return created, err
+}
+
+// cloneVersion is cloneContent for a file that looks identical to S3.
+func (v *versionTx) cloneVersion(in, dir *meta.Inode, name string, mayStage bool) error {
+	created, err := v.cloneContent(in, dir, name, mayStage)
 	if err != nil {
-		return false, err
+		return err
 	}
 	created.Size, created.Skew, created.Atime, created.Mtime, created.Btime = in.Size, in.Skew, in.Atime, in.Mtime, in.Btime
 	rec, err := readObjectRecord(v.txOp.tx, in)
 	if err != nil {
-		return false, err
+		return err
 	}
 	if !rec.HasStamp() && in.Flags&meta.HasRetention == 0 { // a mount wrote it, and its retention has not begun
 		z, err := v.zoneOf(dir)
 		if err := cmp.Or(err, z.scheduleRetention(v.txOp.tx, v.txOp.m.fs.o.Meta, created)); err != nil {
-			return false, err
+			return err
 		}
 	}
 	rec.Restamp(&in.Attr)
 	rec.ETag = rec.ETagOf(&in.Attr) // a derived ETag depends on the inode number
-	return true, cmp.Or(v.storeRecord(created, &rec), v.txOp.tx.SetInode(created))
+	return cmp.Or(v.storeRecord(created, &rec), v.txOp.tx.SetInode(created))
 }
 
 func isOutOfSpace(err error) bool {
@@ -344,7 +355,7 @@ func (v *versionTx) assignVersionID(k objectKey, in *meta.Inode, s versionState)
 	if rec.Restamp(&in.Attr); !s.uploaded {
 		rec.Stamp = objectmeta.NoContent
 	}
-	rec.CurrentSince = v.txOp.tx.Now().UTC()
+	rec.CurrentSince, rec.Shown = v.txOp.tx.Now().UTC(), false
 	if rec.SetVersion(name); s.inPlace {
 		rec.InPlace = rec.Version
 	}
@@ -473,7 +484,7 @@ func (v *versionTx) renameFrom(source objectKey, dir *meta.Inode, name string, i
 	}
 	saved := false
 	version, err := source.isVersion(v.txOp.tx, in, v.role)
-	if err == nil && !version && !v.txOp.m.dropsSave {
+	if err == nil && !version {
 		saved, err = v.isSavedVersion(source, in, true)
 	}
 	if err == nil && (version || saved) {

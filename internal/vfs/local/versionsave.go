@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -13,8 +14,8 @@ import (
 // This file decides which content that a mount wrote is a version (V1 in versionzone.go). A mount does not say when a
 // file is complete, so a save is all that it writes from one open for writing, or one truncation to zero, to the next.
 //
-// A save is not preserved if it is empty, temporary or one of too many. Its id then finds nothing, and never other
-// content (V4).
+// A save whose id S3 has shown to a client (objectmeta.Record.Shown) is always preserved. Any other is not if it is empty,
+// temporary or one of too many, or if its clone does not fit a quota or one transaction.
 
 const (
 	// temporaryFor is how long after its last change a file without history counts as a program's temporary file.
@@ -27,6 +28,9 @@ const (
 	burstSaves        = 30
 	burstPeriod       = time.Hour
 	throttledInterval = time.Minute
+
+	// savePause ends a shown save of a file that stays open, such as a database.
+	savePause = time.Minute
 )
 
 // keepsSave reports whether z preserves content with the record rec that a mount wrote.
@@ -35,19 +39,27 @@ func (z zone) keepsSave(rec *objectmeta.Record) bool {
 }
 
 // isSavedVersion reports whether a mount must preserve what a mount wrote at k. leaves means that the file is removed
-// or renamed away, rather than replaced.
+// or renamed away, rather than replaced. k.dir may be nil if k has no history.
 func (v *versionTx) isSavedVersion(k objectKey, in *meta.Inode, leaves bool) (bool, error) {
 	if v.role != fsapi.RoleMount || !k.hasKeys() || in.Type != fsapi.TypeRegular {
 		return false, nil
 	}
-	a := v.txOp.visibleAttr(in)
 	rec, err := readObjectRecord(v.txOp.tx, in)
-	if err != nil || a.Size == 0 || !k.keepsSave(&rec) {
+	if err != nil || !k.keepsSave(&rec) {
 		return false, err
 	}
-	history, err := v.historyDir(k, false, nil)
-	if err != nil {
-		return false, err
+	if rec.Shown || leaves && v.txOp.m.dropsSave {
+		return rec.Shown, nil
+	}
+	a := v.txOp.visibleAttr(v.txOp.trackInode(in))
+	if a.Size == 0 {
+		return false, nil
+	}
+	var history *meta.Inode
+	if k.dir != nil {
+		if history, err = v.historyDir(k, false, nil); err != nil {
+			return false, err
+		}
 	}
 	isRecent := func(t time.Time, d time.Duration) bool { return v.txOp.tx.Now().Sub(t).Abs() < d }
 	if history == nil {
@@ -69,11 +81,16 @@ func (v *versionTx) isSavedVersion(k objectKey, in *meta.Inode, leaves bool) (bo
 func (i *inheritance) needsNewVersion(ctx context.Context, z zone, n *node, c *fsapi.Cred, midSave bool) (needs bool, err error) {
 	a, r := n.attr(), c.Door.Role
 	if a.Nlink > 1 && !midSave {
-		return i.hasLinkWithKey(ctx, n)
+		return i.hasLinkIn(ctx, n, zone.hasKeys)
 	}
-	if !z.hasKeys() {
+	if !z.hasKeys() && a.Nlink <= 1 {
 		return false, nil
 	}
+	paused := i.now().Sub(a.Mtime).Abs() >= savePause
+	if !z.hasKeys() && !paused {
+		return false, nil
+	}
+	var rec objectmeta.Record
 	err = i.view(ctx, func(tx *meta.Tx) error {
 		in, err := n.loadStored(tx)
 		if err != nil {
@@ -82,14 +99,70 @@ func (i *inheritance) needsNewVersion(ctx context.Context, z zone, n *node, c *f
 		if needs, err = z.isVersion(tx, in, r); err != nil || needs || r != fsapi.RoleMount {
 			return err
 		}
-		rec, err := readObjectRecord(tx, in)
-		needs = z.keepsSave(&rec) && (!rec.IsEditedInPlace() || !midSave && a.Size > 0 && !replaysSave(&c.Call.Write, &rec))
+		rec, err = readObjectRecord(tx, in)
+		ended := !midSave && a.Size > 0
+		if rec.Shown {
+			ended = !midSave || paused
+		}
+		needs = z.keepsSave(&rec) && (!rec.IsEditedInPlace() || ended && !replaysSave(&c.Call.Write, &rec))
 		return err
 	})
 	if fsapi.KindOf(err) == fsapi.Stale { // removed meanwhile
 		return false, nil
 	}
+	if err == nil && !z.hasKeys() && rec.Shown { // under another name
+		return i.hasLinkIn(ctx, n, func(z zone) bool { return z.keepsSave(&rec) })
+	}
 	return needs, err
+}
+
+// beforeExchange preserves the saves of two files that are about to exchange their names.
+func (v *versionTx) beforeExchange(files ...keyFile) error {
+	for _, f := range files {
+		k, err := v.keyOf(f.dir, f.name)
+		if err != nil {
+			return err
+		}
+		saved, err := v.isSavedVersion(k, f.in, true)
+		if err == nil && saved {
+			err = v.beforeOverwrite(linkName{f.dir.Ino, f.name}, f.in)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// markShown stores objectmeta.Record.Shown, and nothing else, in the record of a save. A client's read causes that, so
+// retention does not prevent it, and backup programs see no new ctime.
+func markShown(x *txOp, in *meta.Inode, rec objectmeta.Record) error {
+	rec.Shown = true
+	value, err := rec.Encode()
+	if err != nil {
+		return err
+	}
+	x.requestQuiesce(in)
+	ctime := in.Ctime
+	if err := x.tx.SetXattrRetained(in, vfs.ObjectXattr, value); err != nil {
+		return err
+	}
+	in.Ctime = ctime
+	return x.storeInode(in, fsapi.ChangeAttr)
+}
+
+// onlyShows returns the stored record of a file if S3's change of it does nothing but set Shown.
+func onlyShows(x *txOp, in *meta.Inode, ch *xattrChange) (rec objectmeta.Record, ok bool) {
+	if ch.name != vfs.ObjectXattr || x.versions.role != fsapi.RoleVersionOwner || x.c.Uid != 0 {
+		return rec, false
+	}
+	next := objectmeta.Parse(ch.value)
+	if !next.Shown {
+		return rec, false
+	}
+	rec, err := readObjectRecord(x.tx, in)
+	next.Shown, rec.Stamp = false, cmp.Or(rec.Stamp, objectmeta.NoContent)
+	return rec, err == nil && rec.Equal(&next)
 }
 
 // replaysSave reports whether w is the replay of a change that began the version with the record rec, or preceded it. Otherwise
@@ -98,8 +171,8 @@ func replaysSave(w *fsapi.WriteSeq, rec *objectmeta.Record) bool {
 	return w.IsReplay() && w.AckedAt.Before(rec.CurrentSince.Add(time.Second))
 }
 
-// hasLinkWithKey reports whether any name of a hard-linked file is a key of a versioned bucket.
-func (i *inheritance) hasLinkWithKey(ctx context.Context, n *node) (bool, error) {
+// hasLinkIn reports whether any name of a hard-linked file is in a zone that matches.
+func (i *inheritance) hasLinkIn(ctx context.Context, n *node, matches func(zone) bool) (bool, error) {
 	var names []linkName
 	err := i.view(ctx, func(tx *meta.Tx) (err error) {
 		names, err = linkNames(tx, n.ino)
@@ -117,7 +190,7 @@ func (i *inheritance) hasLinkWithKey(ctx context.Context, n *node) (bool, error)
 			return false, err
 		}
 		z, err := i.zoneOf(ctx, d)
-		if d.unpin(); err != nil || z.child(at.name).hasKeys() {
+		if d.unpin(); err != nil || matches(z.child(at.name)) {
 			return err == nil, err
 		}
 	}

@@ -1,6 +1,7 @@
 package local_test
 
 import (
+	"bytes"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -9,6 +10,7 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/local"
+	"github.com/strakefs/strake/internal/vfs/objectmeta"
 )
 
 // save creates the file f in dir through a mount.
@@ -109,4 +111,85 @@ func TestSaveThatTheQuotaCannotKeep(t *testing.T) {
 			})
 		})
 	}
+}
+
+// show marks the save at /b/f as S3 does before it gives out its id.
+func (r *rig) show() {
+	r.Helper()
+	ino := r.path("/b/f").Ino
+	value, err := r.fs.Getxattr(r.ctx, fsapi.Root, ino, vfs.ObjectXattr)
+	r.ok(err)
+	rec := objectmeta.Parse(value)
+	rec.Shown = true
+	value, err = rec.Encode()
+	r.ok(err)
+	r.ok(r.fs.Setxattr(r.ctx, &fsapi.Cred{Door: fsapi.ParseDoor("s3")}, ino, vfs.ObjectXattr, value, 0))
+}
+
+func (r *rig) oldVersions() []string {
+	return r.names(r.path("/b/"+vfs.VersionsName+"/f").Ino, fsapi.Root)
+}
+
+func TestPauseEndsAShownSave(t *testing.T) {
+	for _, linked := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, rigOptions{})
+			dir := r.bucket("Enabled", local.Quota{})
+			var ino fsapi.Ino
+			if linked { // its first name is outside the bucket
+				ino = r.save(fsapi.RootIno, []byte("one"))
+				_, err := r.fs.Link(r.ctx, byMount, ino, dir, "f")
+				r.ok(err)
+			} else {
+				ino = r.save(dir, []byte("one"))
+			}
+			f, err := r.fs.Open(r.ctx, byMount, ino, rw)
+			r.ok(err)
+			for _, text := range []string{"two", "six", "ten"} {
+				r.write(f, []byte(text), 0)
+				if text == "six" {
+					r.show()
+				}
+				time.Sleep(2 * time.Minute)
+			}
+			r.ok(f.Close())
+			if r.keepsVersions("one", "six", "ten"); len(r.oldVersions()) != 2 {
+				t.Errorf("old versions: %q, want two", r.oldVersions())
+			}
+			r.check()
+		})
+	}
+}
+
+func TestVersionOfAFragmentedFile(t *testing.T) {
+	r := newRig(t, rigOptions{})
+	dir := r.bucket("Enabled", local.Quota{})
+	ino := r.save(dir, []byte("x"))
+	change := func(edit func(f vfs.File)) {
+		f, err := r.fs.Open(r.ctx, byMount, ino, rw)
+		r.ok(err)
+		edit(f)
+		r.ok(f.Close())
+	}
+	size := int64(2)
+	change(func(f vfs.File) {
+		for ; size/2 <= local.MaxClonedExtents; size *= 2 { // each byte is an extent, and a hole follows it
+			_, err := f.CopyRange(r.ctx, 0, f, size, size-1)
+			r.ok(err)
+		}
+	})
+	change(func(f vfs.File) { r.write(f, []byte("y"), 0) })
+	if old := r.oldVersions(); len(old) != 1 {
+		t.Fatalf("old versions: %q, want none of the save that nobody has seen", old)
+	}
+	r.show()
+	change(func(f vfs.File) { r.write(f, []byte("z"), 0) })
+	want := bytes.Repeat([]byte("x\x00"), int(size/2))[:size-1]
+	want[0] = 'y'
+	r.holdsText("/b/"+vfs.VersionsName+"/f/"+r.oldVersions()[0], string(want))
+	r.show()
+	r.ok(r.fs.Rename(r.ctx, byMount, dir, "f", dir, "g", 0))
+	want[0] = 'z'
+	r.holdsText("/b/"+vfs.VersionsName+"/f/"+r.oldVersions()[1], string(want)) // after the delete marker
+	r.check()
 }

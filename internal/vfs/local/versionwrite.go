@@ -117,9 +117,10 @@ func (g *versionGuard) preserve(ctx context.Context, fs *FS, c *fsapi.Cred, n *n
 	cred := *c
 	cred.Call = fsapi.Call{Session: c.Call.Session, Write: c.Call.Write} // the caller's own call must not be recorded as executed yet
 	var seq uint64
+	var regrow int64
 	begin := func(saves savePolicy) error {
 		return fs.mutateInode(ctx, &cred, n, func(x *txOp, in *meta.Inode) error {
-			seq = n.versionSeq.Load()
+			seq, regrow = n.versionSeq.Load(), in.Used
 			if saves == overwriteSave && empties {
 				x.requestQuiesce(in)
 				if err := trashTruncated(x, in); err != nil {
@@ -129,6 +130,7 @@ func (g *versionGuard) preserve(ctx context.Context, fs *FS, c *fsapi.Cred, n *n
 			return x.versions.beginVersion(primaryName(in), in, saves)
 		})
 	}
+	rewrites := empties && c.Door.Role == fsapi.RoleMount
 	err := begin(preserveSave)
 	if c.Door.Role == fsapi.RoleMount && (isOutOfSpace(err) || fsapi.KindOf(err) == fsapi.FileTooBig) {
 		err = begin(overwriteSave) // a database or a disk image must stay writable
@@ -137,10 +139,15 @@ func (g *versionGuard) preserve(ctx context.Context, fs *FS, c *fsapi.Cred, n *n
 			err = begin(overwriteSave)
 		}
 	}
-	if err == nil {
-		g.markPreserved(c, n, seq)
+	if err != nil {
+		return err
 	}
-	return err
+	if !rewrites {
+		regrow = 0
+	}
+	n.regrowTo.Store(regrow)
+	g.markPreserved(c, n, seq)
+	return nil
 }
 
 // preserveBeforeSetattr applies V1 and V2 to a Setattr that has passed its other checks. It precedes all steps, so that
@@ -212,7 +219,7 @@ func (v *versionTx) scheduleRetention(dir *meta.Inode, name string, in *meta.Ino
 	return z.child(name).scheduleRetention(v.txOp.tx, v.txOp.m.fs.o.Meta, in)
 }
 
-// savePolicy says what a mount's change in place does with content that a mount wrote.
+// savePolicy says what a mount's change in place does with content that a mount wrote, unless that has been shown.
 type savePolicy uint8
 
 const (
@@ -266,14 +273,14 @@ func (v *versionTx) beginVersion(at linkName, in *meta.Inode, saves savePolicy) 
 func (v *versionTx) endVersion(k objectKey, in *meta.Inode, saves savePolicy) (ends bool, err error) {
 	preserve, err := k.isVersion(v.txOp.tx, in, v.role)
 	if err == nil && !preserve {
-		if v.role != fsapi.RoleMount || saves == continueSave {
+		if v.role != fsapi.RoleMount {
 			return false, nil
 		}
 		var rec objectmeta.Record
-		if rec, err = readObjectRecord(v.txOp.tx, in); err != nil || !k.keepsSave(&rec) {
+		if rec, err = readObjectRecord(v.txOp.tx, in); err != nil || !k.keepsSave(&rec) || saves == continueSave && !rec.Shown {
 			return false, err
 		}
-		if saves == preserveSave {
+		if saves == preserveSave || rec.Shown {
 			preserve, err = v.isSavedVersion(k, in, false)
 		}
 	}

@@ -19,7 +19,7 @@ import (
 //
 //   - V1: the transaction that removes, replaces, renames or first modifies a version also preserves it in the history
 //     of its key. For an HTTP request every file is a version. For a mount, files last written by a request are,
-//     and most of its own saves (versionsave.go).
+//     and most of its own saves, including all whose ids a client has got (versionsave.go).
 //   - V2: only S3 changes history. Other doors can look up VersionsName, but do not list it.
 //   - V3: history stays at its key. A removed or renamed directory leaves a "deleted directory" with the history, which
 //     only S3 sees. A new directory of the same name inherits it.

@@ -262,6 +262,9 @@ func (fs *FS) changeSettingXattr(ctx context.Context, c *fsapi.Cred, n *node, ch
 
 // changeXattr implements setxattr(2) and removexattr(2).
 func (x *txOp) changeXattr(at linkName, in *meta.Inode, ch xattrChange) error {
+	if rec, ok := onlyShows(x, in, &ch); ok {
+		return markShown(x, in, rec)
+	}
 	retainedRecord := ch.name == vfs.ObjectXattr && !ch.remove && x.versions.role == fsapi.RoleVersionOwner && in.Flags&meta.HasRetention != 0
 	var immutable error
 	if !retainedRecord {

@@ -9,7 +9,7 @@
 // The extended attribute user.s3.object holds a stamp (fsapi.Attr.ContentStamp) in decimal, a space, and a
 // Record as JSON. If another door has modified the content since, the stamp no longer matches: the stored
 // checksums are ignored, and the ETag is derived from the inode number, size and content version. The stamp 1
-// means that a mount wrote the content.
+// means that a mount wrote the content. "shown" then says that a client has got its id, so that it must be preserved.
 //
 // # Versions
 //

@@ -40,6 +40,7 @@ type Record struct {
 	UploadID       string            `json:"upload,omitempty"`      // of the multipart upload that created the object
 	Version        string            `json:"version,omitempty"`     // see SetVersion
 	InPlace        string            `json:"in_place,omitempty"`    // equals Version if that began with a write in place: see VersionOf
+	Shown          bool              `json:"shown,omitempty"`       // a client has got the id of this save of a mount: see IsUnshownSave
 	OriginHash     string            `json:"origin,omitempty"`      // hash of an imported version's source
 	OriginTagsHash string            `json:"origin_tags,omitempty"` // hash of the tags that it was imported with
 	CurrentSince   time.Time         `json:"arrived,omitzero"`      // when another door made the file the current version
@@ -146,6 +147,10 @@ func (r *Record) VersionOf(a *fsapi.Attr) string {
 
 // HasStamp reports whether the record was made for some content, which may have changed since.
 func (r *Record) HasStamp() bool { return r.Stamp != 0 && r.Stamp != NoContent }
+
+// IsUnshownSave reports whether a mount wrote the content, and may replace it without keeping a version. Whoever gives
+// its id to a client must store Shown first.
+func (r *Record) IsUnshownSave() bool { return !r.HasStamp() && !r.Shown && !r.IsFolder }
 
 // Describes reports whether the record was made for the file's present content. A folder has no content to change.
 func (r *Record) Describes(a *fsapi.Attr) bool {
