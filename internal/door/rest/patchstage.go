@@ -117,9 +117,12 @@ func (w *stagedWrite) publish(ctx context.Context) error {
 	}
 	err := w.staged.Sync(ctx, false) // reports data that was lost on the way
 	ctx = context.WithoutCancel(ctx) // a client that leaves now must not leave half a write
-	for off := w.u.part.first; err == nil && off < w.end; {
+	for off, step := w.u.part.first, w.end; err == nil && off < w.end; {
 		var n int64
-		if n, err = w.staged.CopyRange(ctx, off, w.File, off, w.end-off); err == nil && n == 0 {
+		n, err = w.staged.CopyRange(ctx, off, w.File, off, min(step, w.end-off))
+		if errors.Is(err, fsapi.NoSpace) && step > smallPutBytes { // a clone takes no space, but is admitted only if its size is free
+			step, err = max(min(step, w.end-off)/2, smallPutBytes), nil
+		} else if err == nil && n == 0 {
 			err = fsapi.Errorf(fsapi.Conflict, "the temporary file of %s was truncated meanwhile: send the request again", w.u.path)
 		}
 		off += n
