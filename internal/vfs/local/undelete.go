@@ -401,6 +401,9 @@ func (tr *trashRestorer) startPlan(ctx context.Context, fs *FS, p *undeletePlan,
 	if err := tr.findDeletionStart(ctx, fs, p, q); err != nil {
 		return Undeleted{}, err
 	}
+	if err := tr.checkRoom(ctx, fs, p); err != nil {
+		return Undeleted{}, err
+	}
 	if err := tr.savePlan(ctx, fs, p); err != nil {
 		return Undeleted{}, err
 	}
