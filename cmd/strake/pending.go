@@ -132,8 +132,10 @@ func backlogLine(b api.Backlog) string {
 	if b.BehindBytes > 0 {
 		parts = append(parts, behindLine(b))
 	}
-	return cmp.Or(strings.Join(parts, "; "), "nothing is pending")
+	return cmp.Or(strings.Join(parts, "; "), nothingPending)
 }
+
+const nothingPending = "nothing is pending"
 
 // behindLine describes the evictable copies that cannot be written now.
 func behindLine(b api.Backlog) string {

@@ -297,7 +297,7 @@ func lacksCopies(r *api.Redundancy) bool {
 
 // pendingMetadata returns a suffix for "nothing is pending" while the newest changes are still being copied.
 func pendingMetadata(s *api.Status) string {
-	if s.Backlog.Segments+s.Backlog.Paths == 0 && s.Survival != nil && slices.ContainsFunc(s.Survival.Failures, func(f api.SurvivalFailure) bool {
+	if backlogLine(s.Backlog) == nothingPending && s.Survival != nil && slices.ContainsFunc(s.Survival.Failures, func(f api.SurvivalFailure) bool {
 		return !f.Survives && f.Verdict != nil && (f.Verdict.Outcome == api.OutcomePending || f.Verdict.Outcome == api.OutcomeNeedsKit)
 	}) {
 		return " but the copy of the newest changes"

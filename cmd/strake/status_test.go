@@ -37,3 +37,16 @@ func TestEmptiedDriveIsNotCalledDraining(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestOnlyAnEmptyBacklogExceptsTheNewestChanges(t *testing.T) {
+	s := &api.Status{Survival: &api.Survival{Failures: []api.SurvivalFailure{{Verdict: &api.Verdict{Outcome: api.OutcomePending}}}}}
+	for want, backlog := range map[string]api.Backlog{
+		"nothing is pending but the copy of the newest changes": {},
+		"tier warm lacks 1 B: it is off":                        {BehindBytes: 1, BehindReason: "it is off"},
+	} {
+		s.Backlog = backlog
+		if got := backlogLine(backlog) + pendingMetadata(s); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
