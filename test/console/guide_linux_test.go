@@ -217,6 +217,22 @@ func (r *home) askSafety() {
 	r.shot("safety")
 }
 
+// drillWithKit tries the loss of the machine with what the guide has left its owner: the kit, and no password.
+func (r *home) drillWithKit(file string) {
+	kit, err := os.ReadFile(file)
+	r.must(err)
+	r.press("Try a recovery…")
+	r.press("Try it")
+	r.see("enter your recovery kit")
+	r.fill(map[string]string{"kit": regexp.MustCompile(`02: .*`).ReplaceAllString(string(kit), "")})
+	r.press("Try it")
+	r.see("the recovery kit is not complete")
+	r.shot("drill-kit")
+	r.fill(map[string]string{"kit": string(kit)})
+	r.press("Try it")
+	r.until(`!document.querySelector('dialog') && /Without machine, at [^.]*\. Nothing would be lost/.test(document.body.innerText)`)
+}
+
 // signInByLink tries a used link again, and then a new one.
 func (r *home) signInByLink(link string) {
 	r.press("Sign out")

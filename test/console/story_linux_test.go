@@ -152,6 +152,7 @@ func TestStory(t *testing.T) {
 
 	r.awaitBucket()
 	r.askSafety()
+	r.drillWithKit(kit)
 	r.do(chromedp.Navigate("about:blank"))
 	server.Kill()
 	for _, dir := range disks {

@@ -377,6 +377,8 @@ func (r *run) candidates(from origin, data []byte) ([]Key, error) {
 	case len(r.req.Key) > 0:
 		if k, err := kit.Parse(r.req.Key); err == nil {
 			return []Key{{KEK: k.Key.KEK(), Name: "recovery kit " + k.Key.ID()}}, nil
+		} else if kit.HasCodeLine(r.req.Key) { // mistyped, and no key file
+			return nil, err
 		}
 		return []Key{{KEK: keyring.GivenKey(r.req.Key), Name: "the key file that you gave"}}, nil
 	}

@@ -190,6 +190,11 @@ func Parse(text []byte) (*Kit, error) {
 	return best.kit()
 }
 
+// HasCodeLine reports whether text has an intact line of a kit's code.
+func HasCodeLine(text []byte) bool {
+	return len(text) <= MaxSize && len(scanText(string(text)).good) > 0
+}
+
 // kit decodes the lines, or says what is wrong with them.
 func (s *scan) kit() (*Kit, error) {
 	if len(s.good) == 0 {

@@ -1,6 +1,6 @@
 // Download, copy, move, rename and delete items of one volume. A true result says that something may have changed.
 import { h, bar, bytes, count, put, sh, when } from './dom.js'
-import { post, request } from './api.js'
+import { post, request, worded } from './api.js'
 import { ask, toast, undoButton, withdrawUndo } from './ask.js'
 import { isFolder, metaOf } from './feed.js'
 import { Wrong } from './form.js'
@@ -11,7 +11,7 @@ import { restore } from './restore.js'
 import { rights } from './rights.js'
 
 /** @typedef {{ item: Item, kind?: string, message: string }} Failure */
-/** @typedef {{ succeeded: Item[], failures: Failure[], deletion?: string, undo?: Action }} Result of a job, so far */
+/** @typedef {{ succeeded: Item[], failures: Failure[], deletion?: string, undo?: Action, where?: string }} Result of a job, so far */
 
 const filesPerRequest = 200
 const maxOperands = 5 // that a form and its command name
@@ -162,17 +162,18 @@ export const movesTo = (items, names) => !within(items)(names) && !items.every(i
 /** @param {Item[]} items @param {string[]} names */
 export async function drop(items, names) {
   const { volume } = items[0].folder
-  if (!(await rights(volume, names)).write)
-    throw new Error(`You cannot add files to ${names.length ? readable(names) : volume}.`)
-  return sendTo('move', items, names)
+  const folder = names.length ? readable(names) : volume
+  if (!(await rights(volume, names)).write) throw new Error(`You cannot add files to ${folder}.`)
+  return sendTo('move', items, names, ' to ' + folder) // a drag can slip
 }
 
-// sendTo copies or moves items to a folder, and asks about names that are taken there.
+// sendTo copies or moves items to a folder, and asks about names that are taken there. where is for the summary.
 /** @param {'copy' | 'move'} route @param {Item[]} items @param {string[]} names */
-function sendTo(route, items, names) {
+function sendTo(route, items, names, where = '') {
   const to = '/' + names.join('/'),
     isThere = isIn(names)
   return job(route, outermost(items), async (send, all, outcome) => {
+    outcome.where = where
     if (route === 'copy') await send(all.filter(isThere), { to, conflict: 'keep_both' })
     const others = all.filter(i => !isThere(i))
     const taken = await send(others, { to, conflict: 'fail' })
@@ -199,6 +200,7 @@ async function moveBack(items, names) {
     byOrigin.get(origin)?.push({ entry, folder: { ...folder, names }, names: [...names, ...was.slice(-1)] })
   }
   await job('move', items, async (send, _, outcome) => {
+    outcome.where = ' back'
     for (const [to, some] of byOrigin)
       for (const item of await send(some, { to, conflict: 'fail' })) outcome.failures.push({ item, message: nameTaken })
   })
@@ -298,7 +300,7 @@ async function job(route, items, work) {
     undo = succeeded ? outcome.undo : undefined
   const summary = interruption
     ? `${succeeded.toLocaleString('en')} or more of ${count(items.length, 'item')} were ${done}.`
-    : `${count(succeeded, 'item')} ${done}${skipped ? `, ${skipped.toLocaleString('en')} skipped` : ''}.`
+    : `${count(succeeded, 'item')} ${done}${outcome.where ?? ''}${skipped ? `, ${skipped.toLocaleString('en')} skipped` : ''}.`
   if (!failures.length && !interruption) {
     dialog.close()
     dialog.remove()
@@ -306,7 +308,9 @@ async function job(route, items, work) {
     return true
   }
   put(heading, interruption ? `${doing} was interrupted` : `${count(failures.length, 'item')} could not be ${done}`)
-  const lines = failures.slice(0, maxFailures).map(f => h('li', h('b', f.item.entry.name), h('p.error', f.message)))
+  const lines = failures
+    .slice(0, maxFailures)
+    .map(f => h('li', h('b', f.item.entry.name), h('p.error', worded(f.message))))
   const more = failures.length > maxFailures && h('li', `and ${count(failures.length - maxFailures, 'other')}`)
   put(progress, h('p.error', interruption), h('p', summary), h('ul.plain', lines, more))
   put(button, 'Close')

@@ -1,14 +1,19 @@
 // Requests. The pages use what everybody uses: /v1/openapi.json describes it.
 import { ask } from './ask.js'
+import { withoutPolicy } from './refusal.js'
 
 export const me = { user: '', role: '', csrf: '' }
 export const mayAdmin = () => me.role === 'admin'
 export const mayWrite = () => me.role === 'admin' || me.role === 'write'
 
+// worded is a message of the server for the person who has signed in.
+/** @param {string} message */
+export const worded = message => (me.role === 'files' ? withoutPolicy(message) : message)
+
 export class Refused extends Error {
   /** @param {number} status @param {Partial<Api.Error>} body */
   constructor(status, body) {
-    super(body.message || 'The server answered with ' + status)
+    super(worded(body.message || 'The server answered with ' + status))
     this.status = status
     this.kind = body.kind
     this.field = body.field

@@ -90,6 +90,7 @@ export function toast(text, bad, undo) {
     withdrawUndo() // they would pile up over the list
     one.append(undoButton(undo, () => one.remove()))
   }
+  if (bad) for (const old of toasts.querySelectorAll('.bad')) if (old.textContent === text) old.remove()
   toasts.append(one)
   const expire = () => (one.matches(':has(.undo:is(:hover, :focus))') ? setTimeout(expire, 1000) : one.remove())
   setTimeout(expire, Math.max(undo ? undoFor : bad ? 12000 : 4000, 80 * text.length))

@@ -114,7 +114,7 @@ async function restoreFolder(here, path, states) {
         label: 'As it was',
         value: yesterday.id,
         rest: true,
-        choices: states.map(s => [s.id, moment(s.taken) + (s.undo ? ', before a restore' : '')]),
+        choices: states.map(s => [s.id, moment(s.taken) + purpose(s)]),
       },
     ],
     command: v => typed(v.id),
@@ -147,6 +147,14 @@ async function restoreFolder(here, path, states) {
       toast('The restore is undone.')
     },
   })
+}
+
+// purpose tells a snapshot that somebody has named, or that a restore has taken, from the scheduled ones.
+/** @param {Api.FolderVersion} s */
+function purpose({ id, undo }) {
+  const name = id.replace(/^snapshot\//, '')
+  if (undo) return ', before a restore'
+  return /^(auto|before-restore)-/.test(name) ? '' : ', ' + name
 }
 
 // moment is a time with its day, also for today.

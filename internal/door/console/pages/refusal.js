@@ -26,6 +26,15 @@ export function blamed({ message, field, status }, fields) {
   )
 }
 
+// withoutPolicy is a message for a member, who knows shared folders, but neither policies nor the actions of S3.
+/** @param {string} message */
+export const withoutPolicy = message =>
+  message.replace(
+    /no policy of \S+ allows s3:(\w+) on .*/s,
+    (_, action) =>
+      `you may not ${/^(Get|List)/.test(action) ? 'open' : 'change'} this: ask its owner to share it with you`,
+  )
+
 /** @type {[RegExp, string][]} */
 const rewordings = [
   [/^request body is not what .*? takes: (line \d+: )?|^((policy|keyring): )+/, ''],
@@ -41,7 +50,7 @@ const rewordings = [
   [/^the name (".*") of an? \w+: /, '$1 does not work here: '],
   [/^\w+(?:\.\w+)+ (?:is|has) ("[^"]*"): /, '$1 does not work here: '],
   [/(^|: )want /, '$1enter '],
-  [/give the recovery kit with --kit, .*--key-file/, 'enter your own copy of the password'],
+  [/give the recovery kit with --kit, .*--key-file/, 'enter your recovery kit, or your own copy of the password'],
   [/run 'strake drive evacuate [^']*'/, 'choose “Empty it”'],
   [/ with `strake\s[^`]*`| \(strake\s[^)]*\)/, ''],
   [/([^.:?])\n(?=[A-Z])/g, '$1. '],

@@ -77,15 +77,24 @@ const drill = async () => {
         value: 'machine',
       },
       {
-        name: 'password',
-        label: 'Password of the store',
-        type: 'password',
-        hint: 'Needed if it would be lost with the machine: the drill proves that your copy of it works. If you have a recovery kit instead, run the command below with --kit FILE.',
+        name: 'kit',
+        label: 'Your recovery kit',
+        type: 'textarea',
+        rows: 3,
+        rest: true,
+        when: v => !v.password,
+        hint: 'Paste it, or type its numbered lines. It is needed if the password on the server would be lost, too.',
       },
+      { name: 'password', label: 'Or your copy of the password of the store', type: 'password', when: v => !v.kit },
     ],
-    command: v => `strake drill --without ${sh(v.without)}`,
+    command: v => `strake drill --without ${sh(v.without)}${v.kit ? ' --kit kit.txt' : ''}`,
     go: async (v, say) => {
-      await stream('admin/drill', { without: [v.without], password: v.password }, e => e.phase && say(e.phase + '…'))
+      const key = v.kit ? btoa(String.fromCharCode(...new TextEncoder().encode(v.kit))) : undefined
+      await stream(
+        'admin/drill',
+        { without: [v.without], password: v.password, key },
+        e => e.phase && say(e.phase + '…'),
+      )
     },
   })
 }

@@ -1,6 +1,6 @@
 // Restores from the trash, and the report of what did not come back.
 import { h, count } from './dom.js'
-import { post } from './api.js'
+import { post, worded } from './api.js'
 import { toast, withdrawUndo } from './ask.js'
 
 const idsPerRequest = 1000
@@ -61,7 +61,7 @@ export async function restore(volume, ids, single) {
     list(
       sum('left'),
       `${count(sum('left'), 'item is', 'items are')} still in the trash.`,
-      results.flatMap(r => r.failed ?? []).map(f => [f.path, h('p.error', f.message)]),
+      results.flatMap(r => r.failed ?? []).map(f => [f.path, h('p.error', worded(f.message))]),
     ),
   ])
 }

@@ -141,6 +141,7 @@ export async function upload(volume, dir, { files, folders }) {
     const outcome = 'could not be uploaded to ' + where,
       elsewhere = panel.parentNode && !panel.isConnected // another page is shown, to the same person
     if (elsewhere) toast(`${count(failed.length, 'item')} ${outcome}. Open Files to retry.`, true)
+    failed.sort((a, b) => a.path.join('/').localeCompare(b.path.join('/'), undefined, { numeric: true }))
     listFailures(panel, outcome, failed, what => upload(volume, dir, what))
   } else {
     panel.remove()
