@@ -22,6 +22,7 @@ func TestRefusalsForAMember(t *testing.T) {
 	r.run("put", photo, "/home/anna/other")
 	r.press("Undo")
 	r.see("Nothing came back")
+	r.see("/home/anna holds 2.0 KiB of 3.0 KiB, and 2.0 KiB more do not fit: delete something, or have an administrator raise its quota")
 	r.press("Close")
 	r.holds("home/anna", "other")
 

@@ -144,14 +144,14 @@ func (a *accountant) checkLimit(dir fsapi.Ino, kind byte, more, limit int64) err
 		}
 		return nil
 	}
-	what, where := "bytes", "the volume"
-	if kind == usageTreeInodes {
-		what = "inodes"
+	if kind == usageTreeBytes {
+		return ErrQuotaBytes(dir, used, more, limit)
 	}
+	where := "the volume"
 	if dir != 0 {
 		where = "directory " + utoa(uint64(dir))
 	}
-	return fsapi.Errorf(fsapi.Quota, "%s may hold %d %s and holds %d", where, limit, what, used)
+	return fsapi.Errorf(fsapi.Quota, "%s may hold %d inodes and holds %d", where, limit, used)
 }
 
 // treeCounter returns the bytes (including attributes) or inodes charged to a quota.

@@ -12,7 +12,6 @@ import (
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
-	"github.com/strakefs/strake/internal/core/units"
 )
 
 // Quota bounds a volume or a directory's subtree. Zero is no bound.
@@ -212,7 +211,7 @@ func (adm *admission) chargeQuota(ctx context.Context, r *quotaLimit, n *node, o
 			} else if ok {
 				continue
 			}
-			return r.refusal(grow)
+			return meta.ErrQuotaBytes(r.ino, r.limit-r.headroom, grow, r.limit)
 		}
 		if err := adm.measureHeadroom(ctx, r); err != nil {
 			return err
@@ -220,20 +219,6 @@ func (adm *admission) chargeQuota(ctx context.Context, r *quotaLimit, n *node, o
 	}
 	r.headroom -= length
 	return nil
-}
-
-// refusal returns the error for grow more bytes that do not fit into the quota of a directory. REQUIRES r.mu.
-func (r *quotaLimit) refusal(grow int64) error {
-	more, limit := units.Size(grow).Short(), units.Size(r.limit).Short()
-	if grow > r.limit {
-		return fsapi.Errorf(fsapi.Quota, "directory %d may hold %s in all, so %s do not fit: raise its quota", r.ino, limit, more)
-	}
-	advice := "delete something"
-	if r.ino == fsapi.RootIno { // only this quota counts the trash
-		advice += " and empty the trash"
-	}
-	return fsapi.Errorf(fsapi.Quota, "directory %d holds %s of %s, and %s more do not fit: %s, or raise its quota",
-		r.ino, units.Size(r.limit-r.headroom).Short(), limit, more, advice)
 }
 
 // appendLimits adds the byte quotas that may apply when c writes to n or creates a file in it, unless list has them.
