@@ -116,6 +116,7 @@ func TestScripts(t *testing.T) {
 			"firstfield": firstField,
 			"kms":        startKMS,
 			"bucket":     startBucket,
+			"movebucket": moveBucket,
 			"now":        now,
 			"s3":         startS3,
 			"waitoutput": waitOutput,
@@ -201,7 +202,19 @@ func startBucket(ts *testscript.TestScript, _ bool, _ []string) {
 	s.Bucket(t, "bkt")
 	ts.Setenv("AWS_ACCESS_KEY_ID", s.AccessKey)
 	ts.Setenv("AWS_SECRET_ACCESS_KEY", s.SecretKey)
+	ts.Setenv("BUCKET_ENDPOINT", s.Endpoint)
 	ts.Setenv("BUCKET", "s3://bkt/p?region=us-east-1&path-style=true&endpoint="+s.Endpoint)
+}
+
+// moveBucket gives the server of startBucket or startS3 a host name on the local network, where it outlives this machine.
+// Programs reach it as their HTTP proxy.
+func moveBucket(ts *testscript.TestScript, _ bool, _ []string) {
+	const host = "buckets.lan"
+	server := ts.Getenv("BUCKET_ENDPOINT")
+	ts.Setenv("HTTP_PROXY", server)
+	for _, name := range []string{"BUCKET", "BUCKET_URL", "BUCKET_ENDPOINT"} {
+		ts.Setenv(name, strings.Replace(ts.Getenv(name), server, "http://"+host, 1))
+	}
 }
 
 // now VAR sets VAR to this moment, and returns in a later millisecond.

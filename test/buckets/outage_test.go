@@ -23,8 +23,12 @@ import (
 	"github.com/strakefs/strake/test/servers"
 )
 
-// switchAddress is that of the proxy through which the store reaches MinIO.
-const switchAddress = "127.0.0.1:9001"
+// switchAddress is that of the proxy through which the store reaches MinIO. On loopback, the bucket would count as lost
+// with the machine.
+const (
+	switchHost    = "192.168.77.1"
+	switchAddress = switchHost + ":9001"
+)
 
 var bucketKeys = []string{"AWS_ACCESS_KEY_ID=" + accessKey, "AWS_SECRET_ACCESS_KEY=" + secretKey}
 

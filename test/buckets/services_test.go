@@ -37,6 +37,7 @@ func isolated(t *testing.T, body func(), flags ...string) {
 		t.Skip("make buckets runs it")
 	case inside:
 		run(t, "ip", "link", "set", "lo", "up")
+		run(t, "ip", "address", "add", switchHost+"/32", "dev", "lo")
 		body()
 		return
 	}

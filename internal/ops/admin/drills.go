@@ -101,6 +101,9 @@ func (d *Drills) locate(kind drill.Kind, name, where string) drill.Place {
 		path = u.Path
 	} else if drives.IsURL(where) {
 		at.Disk, at.Remote = drives.PlaceOf(&meta.DriveRecord{Kind: drives.KindBucket, Where: where}).Disk, "a bucket"
+		if d.o.Drives.IsLocalBucket(where) { // the drill is still of use: it tries a recovery from that bucket
+			at.Remote = "a bucket, but on this machine, and would really be lost with it"
+		}
 		return at
 	}
 	on := device.Of(path)

@@ -55,7 +55,7 @@ func (h *Kits) flushAndVerify(ctx context.Context, id string) (holders []fsapi.D
 
 // offMachine reports whether a drive survives the loss of all the store's machines with their disks.
 func offMachine(d *drives.Entry) bool {
-	return d.Share != "" || d.Kind == drives.KindBucket && drives.IsOffMachine(&d.DriveRecord)
+	return d.Share != "" || d.Kind == drives.KindBucket && drives.IsOffMachine(&d.DriveRecord) && !drives.OnLoopback(d.Where)
 }
 
 // outlook describes how much a recovery kit would restore if all machines and their disks were lost now (D16). It
@@ -65,7 +65,7 @@ func (h *Kits) outlook(ctx context.Context, holders []fsapi.DriveID) (text strin
 	list, places, surviving := h.drives.List(), h.drives.Places(), map[fsapi.DriveID]bool{}
 	var names []string
 	engine := &h.node.Config.Engine
-	hasMetadata := engine.Shared() && !strings.HasPrefix(engine.URL, "file:")
+	hasMetadata := engine.Shared() && !strings.HasPrefix(engine.URL, "file:") && !drives.OnLoopback(engine.URL)
 	for i := range list {
 		if d := &list[i]; offMachine(d) && places[d.ID].Available {
 			surviving[d.ID], names = true, append(names, d.Name)
@@ -77,7 +77,7 @@ func (h *Kits) outlook(ctx context.Context, holders []fsapi.DriveID) (text strin
 		when = "If all nodes and their disks are gone, "
 	}
 	if !hasMetadata {
-		return when + "nothing comes back: no bucket or NAS that answers has a copy. " +
+		return when + "nothing comes back: no bucket or NAS that is elsewhere and answers has a copy. " +
 			"The kit helps only if a disk survives. Add a bucket or NAS, and choose copies that use it.", false, nil
 	}
 	unprotected, err := h.unprotectedPaths(ctx, list, surviving)
@@ -96,7 +96,7 @@ func (h *Kits) outlook(ctx context.Context, holders []fsapi.DriveID) (text strin
 	switch {
 	case unprotected != "":
 		text = "people, settings and the names of files come back, but not the content of files in " + unprotected +
-			": their storage policy keeps no copy in a bucket or on a NAS."
+			": their storage policy keeps no copy in a bucket or on a NAS that is elsewhere."
 	case lost > 0:
 		text = fmt.Sprintf("files, people and settings come back from %s, except %s that have not been copied there yet.",
 			strings.Join(names, " and "), units.Size(lost).Short())

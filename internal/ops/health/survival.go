@@ -155,13 +155,16 @@ func (in *survivalInput) addDrives() {
 		}
 		at := survivalPlace(p.Domain, p.UnitNames)
 		at.Unknown, at.Host = d.UnknownDisks, cmp.Or(device.Server(d.Share), at.Host)
+		bucket := strings.HasPrefix(d.Disk, drives.BucketDisk)
+		if bucket { // it counts as a disk of its own, also on this machine
+			at.Host = ""
+		}
 		if d.Image {
 			in.images = append(in.images, d.Name)
 		}
 		in.drives[d.ID], in.domains[d.Disk] = at, p.Domain
 		in.store.Drives = append(in.store.Drives, survival.Drive{
-			Place: at, Name: d.Name, Tier: d.Tier, Disk: d.Disk, Writable: in.Drives.Wanted(d.DriveRecord).Writable(),
-			Bucket: strings.HasPrefix(d.Disk, drives.BucketDisk),
+			Place: at, Name: d.Name, Tier: d.Tier, Disk: d.Disk, Writable: in.Drives.Wanted(d.DriveRecord).Writable(), Bucket: bucket,
 		})
 	}
 }
@@ -192,8 +195,11 @@ func (in *survivalInput) singleSite() string {
 	return drives.ThisSite
 }
 
-// located assigns at to this machine's site if where is the URL of a bucket on the local network.
+// located assigns at to this machine or to its site, if where is the URL of a bucket on loopback or on the local network.
 func (in *survivalInput) located(at survival.Place, where string) survival.Place {
+	if in.Drives.IsLocalBucket(where) {
+		at.Node, at.Rack, at.Site = in.here.Node, in.here.Rack, in.here.Site
+	}
 	if drives.Nearby(where) {
 		at.Site = cmp.Or(at.Site, in.singleSite())
 	}

@@ -140,7 +140,9 @@ func (p plan) note() string {
 			continue
 		}
 		bucket = true
-		if _, known := serviceOf(d.where); d.onSite {
+		if _, known := serviceOf(d.where); d.onMachine {
+			list = append(list, "The address of "+d.name+" is on this machine, so it counts as lost with it.")
+		} else if d.onSite {
 			list = append(list, "The address of "+d.name+" is a local one, so it counts as in the house.")
 		} else if !known {
 			list = append(list, "It is assumed that "+d.name+" is not in your house.")

@@ -61,6 +61,9 @@ func (g *Guide) describeDrives(ctx context.Context) (list []driveInfo) {
 			if p.kind = api.SetupDriveBucket; e.Quota == 0 {
 				p.avail = unlimited
 			}
+			if drives.OnLoopback(e.Where) { // as in status, it counts as a disk of its own
+				p.host = ""
+			}
 		case e.Kind == drives.KindNode:
 			p.kind = api.SetupDriveNode
 		case device.FileSystemAt(e.Mount).Network:

@@ -146,7 +146,7 @@ const (
 )
 
 // survives reports which failures the copies survive once they are written, by the same rules as status. bucket
-// reports whether they also survive the loss of any remote bucket. The metadata in the data directory is ignored.
+// reports whether they also survive the loss of any bucket service. The metadata in the data directory is ignored.
 func (p plan) survives(copies policy.Copies) (s api.Survives, bucket bool) {
 	var store survival.Store
 	for _, d := range p {
@@ -166,7 +166,7 @@ func (p plan) survives(copies policy.Copies) (s api.Survives, bucket bool) {
 	without := func(kind, key string) bool { return store.WouldSurvive(copies, survival.Failure{Kind: kind, Key: key}) }
 	s, bucket = api.Survives{Disk: true, Machine: without(api.LossMachine, thisMachine), Site: without(api.LossSite, thisSite)}, true
 	for _, d := range p {
-		if ok := without(api.LossDisk, d.domain); d.kind == api.SetupDriveBucket && !d.onMachine {
+		if ok := without(api.LossDisk, d.domain); d.kind == api.SetupDriveBucket && (!d.onMachine || drives.OnLoopback(d.where)) {
 			bucket = bucket && ok
 		} else {
 			s.Disk = s.Disk && ok

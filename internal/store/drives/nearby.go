@@ -34,3 +34,17 @@ func Nearby(where string) bool {
 	return !strings.Contains(host, ".") || slices.ContainsFunc([]string{".local", ".localhost", ".lan", ".home", ".home.arpa", ".internal", ".fritz.box"},
 		func(end string) bool { return strings.HasSuffix(host, end) })
 }
+
+// OnLoopback reports whether a bucket's endpoint is an address by which a machine reaches only itself.
+func OnLoopback(where string) bool {
+	_, host := EndpointHost(where)
+	if ip, err := netip.ParseAddr(host); err == nil {
+		return ip.IsLoopback() || ip.IsUnspecified()
+	}
+	return strings.HasSuffix("."+strings.TrimSuffix(host, "."), ".localhost")
+}
+
+// IsLocalBucket reports whether the bucket at where is lost with this machine, because its address is a loopback one. Among
+// voters that address is a gateway on each of them, or else their dry run reports that they cannot take over. Placement
+// does not ask: there a bucket is on no node.
+func (t *Table) IsLocalBucket(where string) bool { return t.Guard.o.Voter == nil && OnLoopback(where) }

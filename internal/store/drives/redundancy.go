@@ -86,9 +86,12 @@ func (t *Table) GivenUp(name string) bool {
 }
 
 // unitsLocked returns the machine, rack and site of a drive. Outside a cluster, a NAS and a bucket with a local address
-// outlive the machine, but not ThisSite. REQUIRES t.mu.
+// outlive the machine, but not ThisSite. A bucket on loopback is where a directory is. REQUIRES t.mu.
 func unitsLocked(t *Table, rec *meta.DriveRecord) [redundancy.UnitCount]string {
 	in := t.o.Nodes.Within(rec)
+	if rec.Kind == KindBucket && t.IsLocalBucket(rec.Where) {
+		in = t.o.Nodes.Within(&meta.DriveRecord{Kind: KindDir})
+	}
 	switch r := t.capacities[rec.ID]; {
 	case in[redundancy.Machine] == ThisMachine:
 		if in[redundancy.Site] = ThisSite; r != nil && r.share != "" && !strings.HasPrefix(rec.Where, t.n.Dir.First().Path+"/") {

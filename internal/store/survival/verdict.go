@@ -214,6 +214,8 @@ func (s *Store) remedy(f *Failure) string {
 		return "no drive that can be reached now would be left"
 	case f.Kind == api.LossSite:
 		return "all drives are in the house, as is any bucket with a local address: add a bucket at a provider with 'strake setup'"
+	case slices.ContainsFunc(s.Drives, func(d Drive) bool { return d.Bucket }):
+		return "all drives are in this machine, as is any bucket with a loopback address: add a NAS or another bucket with 'strake setup'"
 	}
 	return "all drives are in this machine: add a NAS or a bucket with 'strake setup'"
 }
