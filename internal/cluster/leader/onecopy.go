@@ -17,8 +17,8 @@ import (
 // A cluster can have a quorum while only one node can store data, as with a witness or a drained voter. A write then
 // waits, unless the administrator has accepted single copies (D14). Status says which holds (D16).
 
-// kindOneCopy is the kind of the problems and findings about that.
-const kindOneCopy = "one_copy_writes"
+// KindOneCopy is the kind of the problems and findings about that.
+const KindOneCopy = "one_copy_writes"
 
 // setOneCopy implements 'strake cluster one-copy'.
 func (a *Admin) setOneCopy(ctx context.Context, req api.ClusterOneCopy) (out api.ClusterChanged, err error) {
@@ -123,12 +123,12 @@ func oneCopyFinding(ns *Nodes) (p problem.Problem, ok bool) {
 		return p, false
 	}
 	accept := rules.OneCopy == member.OneCopyAccept
-	p = problem.New(kindOneCopy, problem.Info, "", "while %s or %s is unreachable, %s", storing[0].Name, storing[1].Name, oneCopyEffect(rules))
+	p = problem.New(KindOneCopy, problem.Info, "", "while %s or %s is unreachable, %s", storing[0].Name, storing[1].Name, oneCopyEffect(rules))
 	for _, m := range storing {
 		if m.AdminState == member.Draining || m.AdminState == member.Cordoned && accept && witnessedPair(ns) != nil {
-			p = problem.New(kindOneCopy, problem.Warning, "", "until node %s is uncordoned, %s", m.Name, oneCopyEffect(rules))
+			p = problem.New(KindOneCopy, problem.Warning, "", "until node %s is uncordoned, %s", m.Name, oneCopyEffect(rules))
 		} else if peer := ns.Peer(m.NodeID); peer != nil && peer.Unreachable() != nil {
-			p = problem.New(kindOneCopy, problem.Warning, "", "until node %s is back, %s", m.Name, oneCopyEffect(rules))
+			p = problem.New(KindOneCopy, problem.Warning, "", "until node %s is back, %s", m.Name, oneCopyEffect(rules))
 		}
 	}
 	other := member.OneCopyAccept

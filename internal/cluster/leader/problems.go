@@ -22,6 +22,9 @@ import (
 	"github.com/strakefs/strake/internal/store/drives"
 )
 
+// KindAway is the kind of problem of an unreachable node.
+const KindAway = "node_away"
+
 // Problems reports what is wrong with the nodes, and with the shared settings.
 func (ns *Nodes) Problems(ctx context.Context) (out []problem.Problem) {
 	c, err := ns.Describe()
@@ -36,9 +39,9 @@ func (ns *Nodes) Problems(ctx context.Context) (out []problem.Problem) {
 	for i := range c.Nodes {
 		v := &c.Nodes[i]
 		if old := tooOld(ns, member.NodeID(v.NodeID)); old != nil {
-			out = append(out, problem.New("node_away", problem.Warning, v.Name, "%s", old.Cause()).WithAdvice("%s.", member.UpgradeAdvice))
+			out = append(out, problem.New(KindAway, problem.Warning, v.Name, "%s", old.Cause()).WithAdvice("%s.", member.UpgradeAdvice))
 		} else if v.State == api.NodeUnreachable && v.Since != nil && !ns.mayBeOff(ctx, v.Name) {
-			out = append(out, problem.New("node_away", problem.Warning, v.Name, "node %s is unreachable: %s", v.Name, v.Error).
+			out = append(out, problem.New(KindAway, problem.Warning, v.Name, "node %s is unreachable: %s", v.Name, v.Error).
 				WithAdvice("Check that the machine runs, that 'strake serve' runs on it, and that %s can be reached from here. "+
 					"If it was reinstalled, or another machine is to take its place, "+
 					"join that with an invite of 'strake cluster invite --replace %s'. If it is gone for good, %s",

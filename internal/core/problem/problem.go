@@ -29,6 +29,19 @@ func (l Level) AtLeast(other Level) bool {
 	return slices.Index(Levels(), l) >= slices.Index(Levels(), other)
 }
 
+// Role is the part that a problem has in an outage of a drive or node, which is told as one problem.
+type Role string
+
+// The roles. A problem that is worse than the outage has none, because it must be told by itself.
+const (
+	Cause  Role = "cause"  // the drive or node is unreachable
+	Effect Role = "effect" // it ends when the drive or node returns
+	Echo   Role = "echo"   // an effect whose text adds nothing to the cause
+)
+
+// Follows reports whether r is that of a consequence.
+func (r Role) Follows() bool { return r == Effect || r == Echo }
+
 // Fact is the content of a notice to the operator. Kind and Subject identify it.
 type Fact struct {
 	Kind    string `json:"kind"` // stable, such as drive_away
@@ -36,6 +49,7 @@ type Fact struct {
 	Subject string `json:"subject,omitempty"` // name of the drive, volume or job
 	Text    string `json:"text"`              // a whole sentence
 	Todo    string `json:"todo,omitempty"`    // what to do, with the command
+	Outage  Role   `json:"outage,omitempty"`  // "" if it is no part of one
 }
 
 // SameAs reports whether two facts have the same kind and subject.

@@ -103,7 +103,7 @@ func (n *Checker) ForNotices(ctx context.Context) (found []problem.Problem, unkn
 	found, unknown, err = n.poll(ctx, &st)
 	if err == nil && n.Survival.Config.Group == 0 && !n.Drives.Table.Guard.ReadOnly() { // elsewhere nothing can be declined
 		found = append(found, safeguardProblems(&st, found)...)
-		if slices.ContainsFunc(found, func(p problem.Problem) bool { return p.Kind == kindUnreachable }) { // it may hold the second copy
+		if slices.ContainsFunc(found, isCause) { // it may hold the second copy
 			const oneCopy = safeguardPrefix + api.RemindCopies
 			found, unknown = slices.DeleteFunc(found, func(p problem.Problem) bool { return p.Kind == oneCopy }), append(unknown, oneCopy)
 		}
@@ -215,7 +215,7 @@ func (n *Checker) problems(ctx context.Context, st *api.Status) (out []problem.P
 				"Otherwise write these files again, or keep them as they are with 'strake flush --accept-loss'."))
 	}
 	others, err := n.Others(ctx)
-	return withoutEchoes(leader.FoldGroups(slices.Concat(out, others, n.Groups.Problems(ctx)))), err
+	return markOutage(leader.FoldGroups(slices.Concat(out, others, n.Groups.Problems(ctx))), st.Drives), err
 }
 
 const kindWaiting = "calls_waiting"

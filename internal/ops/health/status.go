@@ -133,7 +133,7 @@ func (n *Status) assemble(ctx context.Context) (api.Status, error) {
 	if err != nil {
 		return out, err
 	}
-	found = asOneOutage(found, out.Drives)
+	found = asOneOutage(found)
 	out.Problems, out.Advice = problemLines(found), problemAdvice(found)
 	out.Write.DirtyBytes = n.Budget.Used()
 	if out.Write.JournalBytes, err = n.Meta.JournalBytes(ctx); err != nil {

@@ -5,12 +5,20 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	"github.com/strakefs/strake/internal/core/problem"
 )
 
 // item is a copy of a notice that is due for a receiver, with the event to report.
 type item struct {
 	event Event
 	Notice
+}
+
+func newItem(e Event, n *Notice) item {
+	x := item{e, *n}
+	x.Delivered = nil
+	return x
 }
 
 // setReceivers records when each receiver was added, and forgets removed ones. A receiver is not sent events
@@ -58,26 +66,32 @@ func (l *Log) skipPast(name string, now time.Time) {
 func (l *Log) due(r *Receiver, after, repeat time.Duration) []item {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	list := l.dueAfter(r, after, after, repeat)
-	if len(list) > 0 {
-		list = l.dueAfter(r, after, after/2, repeat)
+	now := l.o.Clock.Now()
+	own := l.list
+	if slices.ContainsFunc(own, func(n *Notice) bool { return n.Outage == problem.Cause && (n.Open() || n.announced(r)) }) {
+		own = slices.DeleteFunc(slices.Clone(own), func(n *Notice) bool { return n.follows(r, now, after) })
 	}
-	return list
+	if len(l.dueAfter(own, r, after, after, repeat)) == 0 {
+		return nil
+	}
+	return l.withConsequences(l.dueAfter(own, r, after, after/2, repeat), r, after)
 }
 
 // dueAfter implements due. The delay early applies to notices that are open or were sent before. The others
 // must have lasted for the full delay, so that a brief problem is never reported. REQUIRES: mu held.
-func (l *Log) dueAfter(r *Receiver, after, early, repeat time.Duration) (list []item) {
+func (l *Log) dueAfter(notices []*Notice, r *Receiver, after, early, repeat time.Duration) (list []item) {
 	now := l.o.Clock.Now()
-	for _, n := range l.list {
+	for _, n := range notices {
 		lasted := after
 		if _, notified := n.Delivered[r.Name]; notified || n.Open() {
 			lasted = early
 		}
 		if e := n.due(r, l.since[r.Name], now, lasted, repeat); e != "" {
-			c := *n
-			c.Delivered = nil
-			list = append(list, item{e, c})
+			x := newItem(e, n)
+			if x.Outage.Follows() {
+				x.Outage = "" // it is told by itself
+			}
+			list = append(list, x)
 		}
 	}
 	return list
@@ -104,7 +118,7 @@ func (n *Notice) due(r *Receiver, since, now time.Time, after, repeat time.Durat
 	case n.Open():
 		switch {
 		case !matters || age(now, n.Began()) < after:
-		case !notified || was.Over || !was.Level.AtLeast(n.Level):
+		case !notified || was.Over || was.Folded || !was.Level.AtLeast(n.Level):
 			return Began
 		case repeat > 0 && age(now, was.At) >= repeat:
 			return Still
@@ -134,6 +148,6 @@ func (l *Log) markDelivered(r *Receiver, items []item) {
 		if n.Delivered == nil {
 			n.Delivered = map[string]delivery{}
 		}
-		n.Delivered[r.Name] = delivery{At: now, Level: items[i].Level, Over: items[i].event == Over}
+		n.Delivered[r.Name] = delivery{At: now, Level: items[i].Level, Over: items[i].event == Over, Folded: items[i].Outage.Follows()}
 	}
 }

@@ -195,9 +195,11 @@ func (l *Log) activate(f *problem.Fact, now time.Time) {
 		return
 	}
 	if !n.Open() {
-		n.Ended, l.changed = time.Time{}, true
+		n.Ended, n.Detached, l.changed = time.Time{}, time.Time{}, true
 		n.Again = now
 		n.Times++
+	} else if n.Outage.Follows() && !f.Outage.Follows() {
+		n.Detached = now
 	}
 	f.Text, f.Todo = clip(f.Text), clip(f.Todo)
 	if n.Fact != *f {

@@ -36,16 +36,26 @@ type Item struct {
 func newMessage(server string, now time.Time, items []item, omitted int) *Message {
 	m := &Message{Server: server, Level: problem.Info, time: now, Title: server + ": " + headline(&items[0])}
 	var b strings.Builder
+	var effects []string
+	more := omitted - 1
 	for i := range items {
 		x := &items[i]
 		if !m.Level.AtLeast(x.urgency()) {
 			m.Level, m.Title = x.Level, server+": "+headline(x)
 		}
 		m.Items = append(m.Items, Item{x.event, x.ID, x.Began(), x.Fact, x.Lasts, x.Ended})
-		x.write(&b, now)
+		if !x.Outage.Follows() {
+			x.write(&b, now)
+			more++
+		} else if x.Outage == problem.Effect && x.event != Over {
+			effects = append(effects, x.Text)
+		}
 	}
-	if n := len(items) - 1 + omitted; n > 0 {
-		m.Title += fmt.Sprintf(" (and %d more)", n)
+	if len(effects) > 0 {
+		fmt.Fprintf(&b, "As a result of the outage: %s\n\n", strings.Join(effects, " "))
+	}
+	if more > 0 {
+		m.Title += fmt.Sprintf(" (and %d more)", more)
 	}
 	if omitted > 0 {
 		fmt.Fprintf(&b, "And %d more: %s\n", omitted, listHint(server))

@@ -27,6 +27,8 @@ type Notice struct {
 	Lasts bool      `json:"lasts,omitempty"` // a problem that is active until Ended
 	Ended time.Time `json:"ended,omitzero"`
 	Again time.Time `json:"again,omitzero"` // the latest recurrence
+	// Detached is when the problem went on without the outage that it had followed from.
+	Detached time.Time `json:"detached,omitzero"`
 	// Times counts the occurrences that were merged into this notice.
 	Times int `json:"times"`
 	// Delivered holds the latest delivery to each receiver, by the receiver's name.

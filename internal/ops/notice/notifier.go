@@ -19,6 +19,8 @@ type delivery struct {
 	At    time.Time     `json:"at"`
 	Level problem.Level `json:"level"`
 	Over  bool          `json:"over,omitempty"` // the message reported the end of the problem
+	// Folded says that it was only mentioned in a message about an outage.
+	Folded bool `json:"folded,omitempty"`
 }
 
 // Event is the reason why a notice is sent.

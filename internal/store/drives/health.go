@@ -484,7 +484,7 @@ func (t *Table) Failing() (list []api.Drive) {
 			err = errUnresponsive
 		}
 		if err != nil {
-			list = append(list, api.Drive{Name: rec.Name, Location: rec.Where, Error: watch.Cause(err).Error()})
+			list = append(list, api.Drive{Name: rec.Name, Location: rec.Where, Tier: rec.Tier, Error: watch.Cause(err).Error()})
 		}
 	}
 	slices.SortFunc(list, func(a, b api.Drive) int { return strings.Compare(a.Name, b.Name) })
