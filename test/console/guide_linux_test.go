@@ -37,11 +37,12 @@ func (r *rig) disk(name string) string {
 	return dir
 }
 
-// provider starts another server as the provider of a bucket, and returns the values for the guide's form.
+// provider starts another server as the provider of a bucket, and returns the values for the guide's form. On
+// loopback, the bucket would count as lost with this machine.
 func (r *rig) provider() map[string]string {
 	r.Helper()
 	data, file := filepath.Join(r.dir, "provider"), filepath.Join(r.dir, "provider.toml")
-	if err := os.WriteFile(file, []byte("[rest]\nlisten = \"off\"\n[s3]\nlisten = \"127.0.0.1:0\"\n"), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte("[rest]\nlisten = \"off\"\n[s3]\nlisten = \""+lanAddress+":0\"\n"), 0o600); err != nil {
 		r.Fatal(err)
 	}
 	server := harness.Serve(r, exec.Command(r.strake, "serve", "--data", data, "--config", file))
