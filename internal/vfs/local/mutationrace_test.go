@@ -152,8 +152,12 @@ func TestTouchDuringAPutKeepsTheNewContentVersion(t *testing.T) {
 		})
 		spy.beforeCommit.Store(touch)
 		r.upload("/f", "new")
-		r.ok(<-touched)
-		if a := r.path("/f"); a.HasContent(old.ContentStamp()) {
+		err := <-touched
+		a := r.path("/f")
+		if a.Ino == old.Ino || fsapi.KindOf(err) != fsapi.Stale { // a touch that loses the race may find the replaced inode gone
+			r.ok(err)
+		}
+		if a.HasContent(old.ContentStamp()) {
 			t.Error("the new content has the version of the old")
 		}
 	})
