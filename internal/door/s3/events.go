@@ -381,7 +381,7 @@ func (oe *objectEvent) toRecord(opts *Options) eventRecord {
 	if oe.name == objectCreated {
 		e.S3.Object.Size, e.S3.Object.ETag = o.Size(), o.ETag()
 	}
-	if b.settings.Versioning != "" && o.Key != "" && (oe.name != objectCreated || !b.isUnshownSave(o)) { // marking each would keep every temporary file
+	if b.settings.Versioning != "" && o.Key != "" { // a save is not marked as shown, which would keep every temporary file
 		e.S3.Object.Version = o.ID
 	}
 	return e

@@ -485,13 +485,19 @@ func TestWebhookFollowsBuckets(t *testing.T) {
 	}, append(in("old:"), "x", long)...)
 }
 
-func TestEventHasNoIDThatMayVanish(t *testing.T) {
+// A receiver that fetches the version of an event keeps it.
+func TestEventHasTheIDOfASave(t *testing.T) {
 	r := newVolumeRig(t)
 	w := newMirror(r)
-	w.after(func() { r.put("uploaded", "x"); must(t, r.mount.write("saved", "x", 0)) }, "uploaded", "saved")
-	if uploaded, saved := w.objects["uploaded"].S3.Object.Version, w.objects["saved"].S3.Object.Version; uploaded == "" || saved != "" {
-		t.Errorf("the upload has the id %q, and the save %q", uploaded, saved)
+	w.after(func() { must(t, r.mount.write("saved", "x", 0)) }, "saved")
+	version := &s3.HeadObjectInput{Bucket: box(), Key: aws.String("saved"), VersionId: aws.String(w.objects["saved"].S3.Object.Version)}
+	_, err := r.HeadObject(t.Context(), version)
+	if must(t, err); *version.VersionId == "" {
+		t.Fatal("the event has no id")
 	}
+	must(t, r.mount.remove("saved"))
+	_, err = r.HeadObject(t.Context(), version)
+	must(t, err)
 }
 
 func TestWebhookFollowsHardLinks(t *testing.T) {
