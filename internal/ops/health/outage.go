@@ -125,6 +125,7 @@ func asOneOutage(list []problem.Problem) []problem.Problem {
 	}
 	var causes, effects, advice []string
 	var rest []problem.Problem
+	writes := ""
 	for _, p := range list {
 		kind := strings.TrimPrefix(p.Kind, leader.KindGroup)
 		switch {
@@ -134,8 +135,10 @@ func asOneOutage(list []problem.Problem) []problem.Problem {
 			}
 			causes, advice = append(causes, p.Line), append(advice, p.Todo)
 		case p.Outage == problem.Echo:
-		case kind == kindLost && strings.HasPrefix(p.Todo, bringBack), kind == leader.KindOneCopy && p.Outage == problem.Effect:
-			effects = append(effects, p.Text, p.Todo) // the advice says how to list the files, or how to go on writing
+		case kind == leader.KindOneCopy && p.Outage == problem.Effect: // what becomes of writes belongs in the first sentence
+			writes = "; " + p.Line + ". " + strings.TrimSuffix(p.Todo, ".")
+		case kind == kindLost && strings.HasPrefix(p.Todo, bringBack):
+			effects = append(effects, p.Text, p.Todo) // its advice says how to list the files
 		case p.Outage == problem.Effect, kind == kindWaiting:
 			effects = append(effects, p.Text)
 		default:
@@ -143,7 +146,7 @@ func asOneOutage(list []problem.Problem) []problem.Problem {
 		}
 	}
 	todo := strings.Join(advice, " ")
-	joined := problem.New(kindUnreachable, problem.Warning, "", "%s. %s", strings.Join(causes, "; "), strings.Join(append(effects, todo), " "))
+	joined := problem.New(kindUnreachable, problem.Warning, "", "%s%s. %s", strings.Join(causes, "; "), writes, strings.Join(append(effects, todo), " "))
 	return slices.Insert(rest, 0, joined.WithAdvice("%s", todo))
 }
 
