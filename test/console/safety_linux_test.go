@@ -52,5 +52,8 @@ func TestSafetyOfThreeTiers(t *testing.T) {
 	r.see("mount another disk or NAS")
 	r.until(`/where PATH is a folder on it\.\s+Open the drive$/.test(document.querySelector('.needs li p').textContent)`)
 	r.shot("safety-tiers-outage")
+
+	r.open("#files/main", "MiB used in all folders")
+	r.lacks("PiB") // which the bucket only claims
 	r.quiet()
 }

@@ -82,7 +82,9 @@ func (r *returning) add(e *TrashEntry) {
 	if e.Attr.Type == fsapi.TypeDirectory {
 		r.dirs[e.Ino] = true
 	}
-	plus := func(u fsapi.Usage) fsapi.Usage { return fsapi.Usage{Bytes: u.Bytes + e.Attr.Used, Inodes: u.Inodes + 1} }
+	plus := func(u fsapi.Usage) fsapi.Usage {
+		return fsapi.Usage{Bytes: u.Bytes + e.Attr.Used, Inodes: u.Inodes + 1}
+	}
 	r.total = plus(r.total)
 	for _, o := range ownersOf(&e.Attr) {
 		r.byOwner[o] = plus(r.byOwner[o])

@@ -82,7 +82,7 @@ export function bytes(n) {
     n /= 1024
     unit++
   }
-  const digits = unit === 0 || n >= 100 ? 0 : 1
+  const digits = unit === 0 || n >= 99.95 ? 0 : 1
   return n.toFixed(digits) + ' ' + ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB', 'EiB'][unit]
 }
 

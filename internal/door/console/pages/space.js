@@ -2,6 +2,8 @@
 import { h, put, bytes, part } from './dom.js'
 import { request } from './api.js'
 
+const unbounded = 0.9 * 2 ** 50 // a bucket without a quota reports 1 PiB, less what it holds
+
 // showSpace fills box with the use of the quota that governs a folder. The list does not depend on it, so a failure only
 // leaves the box empty.
 /** @param {HTMLElement} box @param {Here} here @param {AbortSignal} signal */
@@ -11,6 +13,7 @@ export async function showSpace(box, { volume, names }, signal) {
     .then(r => r.json())
     .catch(() => null)
   if (signal.aborted) return
+  if (s && s.avail > unbounded) return put(box, h('small', `${bytes(s.used)} used in all folders`))
   put(
     box,
     !!s?.total && [
