@@ -187,7 +187,8 @@ func (tx *Tx) deleteLink(ino, dir fsapi.Ino, name string) {
 
 // relinkUnlinked gives an orphan or trashed inode a name.
 func (tx *Tx) relinkUnlinked(dir *Inode, name string, in *Inode) error {
-	if err := tx.acct.checkEntryQuota(dir.Ino, in); err != nil {
+	quota, err := keptQuota(tx, in)
+	if err := cmp.Or(err, checkRelinkQuota(tx, dir.Ino, in)); err != nil {
 		return err
 	}
 	cookie, err := tx.allocNumber()
@@ -221,7 +222,10 @@ func (tx *Tx) relinkUnlinked(dir *Inode, name string, in *Inode) error {
 	}
 	tx.touchCtime(in)
 	tx.embedInode(in, dir.Ino, name, cookie)
-	return tx.acct.chargeDir(dir.Ino, in.Used, 1)
+	if err := tx.acct.chargeDir(dir.Ino, in.Used, 1); err != nil || quota == (Quota{}) {
+		return err
+	}
+	return tx.SetQuota(in, quota)
 }
 
 // invalidateInheritance invalidates the cached policies and quota chains, because a trashed directory may be restored

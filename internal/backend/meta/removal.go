@@ -17,6 +17,7 @@ const (
 	removalDeletion
 	removalReplaced // has no field
 	removalCopyOf
+	removalQuota
 )
 
 func appendRemoval(b []byte, r *Removal) []byte {
@@ -39,6 +40,9 @@ func appendRemoval(b []byte, r *Removal) []byte {
 	if r.CopyOf != 0 {
 		bits |= removalCopyOf
 	}
+	if r.Quota != (Quota{}) {
+		bits |= removalQuota
+	}
 	b = putStr(putUint(append(b, removalVersion), bits), r.Door)
 	if r.HasUser {
 		b = putUint(b, uint64(r.User))
@@ -54,6 +58,9 @@ func appendRemoval(b []byte, r *Removal) []byte {
 	}
 	if r.CopyOf != 0 {
 		b = putUint(b, uint64(r.CopyOf))
+	}
+	if r.Quota != (Quota{}) {
+		b = appendQuota(b, r.Quota)
 	}
 	return b
 }
@@ -79,6 +86,9 @@ func (d *decoder) removal() (r Removal) {
 	}
 	if r.Replaced = bits&removalReplaced != 0; bits&removalCopyOf != 0 {
 		r.CopyOf = fsapi.Ino(d.uint())
+	}
+	if bits&removalQuota != 0 {
+		r.Quota = d.quota()
 	}
 	return r
 }

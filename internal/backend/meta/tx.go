@@ -29,6 +29,8 @@ type Tx struct {
 	deletion   uint64 // the caller's fsapi.Cred.Deletion
 	replacing  bool   // see SetReplacing
 
+	restoredQuotas []fsapi.Ino // see SkipRestoredQuotas
+
 	call      fsapi.Call // the call being executed; not recorded if Number is 0
 	resultIno uint64     // the inode that call created
 
@@ -94,7 +96,7 @@ func (tx *Tx) begin(vol fsapi.VolumeID, r kv.Reader, w kv.Tx) {
 		tx.peek = &tx.peeker
 	}
 	tx.now, tx.door, tx.uidPlusOne, tx.account = time.Time{}, "", 0, 0
-	tx.deletion, tx.replacing = 0, false
+	tx.deletion, tx.replacing, tx.restoredQuotas = 0, false, nil
 	tx.call, tx.resultIno = fsapi.Call{}, 0
 	tx.volume, tx.haveVolume, tx.numbers, tx.state = volumeRecord{}, false, nil, nil
 	tx.loaded.reset()

@@ -122,6 +122,7 @@ type Removal struct {
 	Deletion uint64    // fsapi.Cred.Deletion of the removal
 	Replaced bool      // new content took the name, so nobody asked for a deletion
 	CopyOf   fsapi.Ino // the file whose earlier content this is, if that was truncated; otherwise 0
+	Quota    Quota     // that a directory had
 }
 
 // SegmentUse is a stored segment and how much of it is live.

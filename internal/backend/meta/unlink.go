@@ -95,10 +95,19 @@ func (tx *Tx) dropDir(dir, in *Inode, mode UnlinkMode) error {
 	tx.dropSubdir(dir, in)
 	tx.acct.setUsage(in.Ino, usageBytes, 0)
 	tx.acct.setUsage(in.Ino, usageInodes, 0)
+	var q Quota
 	if in.Flags&HasQuota != 0 {
+		if q, err = tx.Quota(in.Ino); fsapi.KindOf(err) == fsapi.Corrupt {
+			q = Quota{} // damage must not prevent the removal
+		} else if err != nil {
+			return err
+		}
 		tx.dropQuota(in)
 	}
-	return tx.disposeUnlinked(in, mode)
+	if err := tx.disposeUnlinked(in, mode); err != nil {
+		return err
+	}
+	return keepQuota(tx, in, q)
 }
 
 // dropLink removes one of several hard links. If it was the primary name, the first remaining link becomes primary. If

@@ -85,7 +85,7 @@ func (t *restoreTarget) restoreParent(ctx context.Context, ino fsapi.Ino, depth 
 	current, err := fs.Lookup(ctx, t.c, parent, d.Name)
 	switch {
 	case fsapi.KindOf(err) == fsapi.NotExist:
-		return ino, fs.relinkEntry(ctx, t.c, d, parent, d.Name, false)
+		return ino, fs.relinkEntry(ctx, t.c, d, parent, d.Name, relinkOptions{})
 	case err != nil:
 		return 0, err
 	case current.Type != fsapi.TypeDirectory:

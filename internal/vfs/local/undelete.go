@@ -83,6 +83,8 @@ type undeletePlan struct {
 	Door string    `json:"door,omitempty"`
 	// WithCopies includes the earlier contents of truncated files, which are no part of a deletion.
 	WithCopies bool `json:"copies,omitempty"`
+	// Quotas are the directories that return with a quota, which does not limit this restore.
+	Quotas []fsapi.Ino `json:"quotas,omitempty"`
 	// Ended is when the janitor completed the plan, with no caller to report to.
 	Ended   time.Time `json:"ended,omitzero"`
 	Entries int64     `json:"entries,omitempty"`
@@ -350,7 +352,7 @@ func (tr *trashRestorer) restoreEntry(ctx context.Context, fs *FS, c *fsapi.Cred
 		return Undeleted{}, nil, err
 	}
 	if e.Attr.Type != fsapi.TypeDirectory {
-		return Undeleted{Path: at, Entries: 1}, nil, fs.relinkEntry(ctx, c, e, dir, name, false)
+		return Undeleted{Path: at, Entries: 1}, nil, fs.relinkEntry(ctx, c, e, dir, name, relinkOptions{})
 	}
 	p := &undeletePlan{
 		Top: e.Ino, Until: e.Deleted.UnixNano(), Dir: dir, Name: []byte(name), From: []byte(cleanPath(e.Path)), Path: []byte(at), Door: c.Door.Name,
@@ -436,7 +438,8 @@ func (fs *FS) isTrashed(ino fsapi.Ino) (bool, error) {
 	return n.flags()&meta.Trashed != 0, nil
 }
 
-// findDeletionStart sets p.Since to the first removal of the deletion or, with q.IncludeEarlier, to the first below p.Top.
+// findDeletionStart sets p.Since to the first removal of the deletion or, with q.IncludeEarlier, to the first below p.Top. It
+// also sets p.Quotas.
 func (tr *trashRestorer) findDeletionStart(ctx context.Context, fs *FS, p *undeletePlan, q *Undelete) error {
 	last := int64(0)
 	if p.Dir != 0 {
@@ -463,6 +466,9 @@ func (tr *trashRestorer) findDeletionStart(ctx context.Context, fs *FS, p *undel
 		}
 		if below {
 			p.Since, last = at, at
+		}
+		if (below || e.Ino == p.Top) && e.Quota != (meta.Quota{}) {
+			p.Quotas = append(p.Quotas, e.Ino)
 		}
 		return true, nil
 	})
@@ -512,7 +518,7 @@ func (tr *trashRestorer) runPlan(fs *FS, p *undeletePlan) error {
 		if trashed {
 			top, err := fs.TrashEntry(fs.ctx, p.Top)
 			if err == nil {
-				err = fs.relinkEntry(fs.ctx, p.cred(), top, p.Dir, string(p.Name), false)
+				err = fs.relinkEntry(fs.ctx, p.cred(), top, p.Dir, string(p.Name), relinkOptions{})
 			}
 			if err != nil {
 				return err
@@ -544,7 +550,7 @@ func (tr *trashRestorer) restoreInPlace(fs *FS, p *undeletePlan, e *TrashEntry) 
 	}
 	// Restore the parent's former times too, unless it is a live directory that has changed since the removal.
 	restoreDirTimes := p.Dir != 0 || e.Parent != p.Top || fs.dirMtime(e.Parent).Equal(e.Deleted)
-	err := fs.relinkEntry(fs.ctx, p.cred(), e, e.Parent, e.Name, restoreDirTimes)
+	err := fs.relinkEntry(fs.ctx, p.cred(), e, e.Parent, e.Name, relinkOptions{restoreDirTimes, p.Quotas})
 	switch fsapi.KindOf(err) {
 	case fsapi.Exist, fsapi.NotExist, fsapi.Stale:
 		return false, nil
@@ -617,15 +623,22 @@ func (fs *FS) TrashEntry(ctx context.Context, ino fsapi.Ino) (*TrashEntry, error
 	return e, err
 }
 
+// relinkOptions are for an entry that returns as part of a tree.
+type relinkOptions struct {
+	restoreDirTimes bool
+	restoredQuotas  []fsapi.Ino // see meta.SkipRestoredQuotas
+}
+
 // relinkEntry links a trash entry into dir.
-func (fs *FS) relinkEntry(ctx context.Context, c *fsapi.Cred, e *TrashEntry, dir fsapi.Ino, name string, restoreDirTimes bool) error {
+func (fs *FS) relinkEntry(ctx context.Context, c *fsapi.Cred, e *TrashEntry, dir fsapi.Ino, name string, o relinkOptions) error {
 	n, err := fs.names.pinNode(ctx, e.Ino)
 	if err != nil {
 		return err
 	}
 	defer n.unpin()
 	return fs.relink(ctx, c, n, dir, name, func(tx *meta.Tx, dirIn *meta.Inode) (*meta.Inode, error) {
-		return tx.RestoreEntry(e, dirIn, name, restoreDirTimes)
+		meta.SkipRestoredQuotas(tx, o.restoredQuotas)
+		return tx.RestoreEntry(e, dirIn, name, o.restoreDirTimes)
 	})
 }
 

@@ -73,6 +73,24 @@ func TestRecordStaysInTrashWithContent(t *testing.T) {
 	}
 }
 
+func TestClaimFromTheTrashKeepsItsClass(t *testing.T) {
+	ctx, data := t.Context(), t.TempDir()
+	harness.Serve(t, exec.Command(harness.Program(t), "serve", "--data", data, "--listen", "off"))
+	s := &volumes{server{client.Dial("", "", data)}, "v"}
+	v := volume{id: id{"v", "pvc"}, size: 1 << 20, volumeRecord: volumeRecord{Parameters: parameters{Policy: "trash=7d"}}}
+	if err := errors.Join(s.provision(ctx, &v, nil), s.delete(ctx, v.id)); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := exec.Command(harness.Program(t), "--data", data, "trash", "restore", "--volume", "v", v.id.volumeDir()).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	shown, errPolicy := client.Invoke(ctx, s.c, apiv1.ShowPolicy, api.PathReq{Volume: "v", Path: v.id.filesPath()})
+	size, err := s.sizeOf(ctx, "v", v.id.filesPath(), false)
+	if err = errors.Join(err, errPolicy); err != nil || size != v.size || shown.Explicit != v.Parameters.Policy {
+		t.Errorf("it has the size %d and the policy %q, %v", size, shown.Explicit, err)
+	}
+}
+
 func TestCloneGetsItsOwnClass(t *testing.T) {
 	ctx, data := t.Context(), t.TempDir()
 	harness.Serve(t, exec.Command(harness.Program(t), "serve", "--data", data, "--listen", "off"))
