@@ -48,6 +48,7 @@ func (c *clusterDrainCmd) Run(g *globals) error {
 		return err
 	}
 	if c.Wait {
+		g.leaveGroup()
 		return c.follow(g)
 	}
 	return g.out.done(v, "node %s is draining: %s", c.Name, v.Note)

@@ -340,6 +340,9 @@ func removeRetired(g *globals, retired *api.Drive) (api.Drive, error) {
 		return api.Drive{}, err
 	}
 	i := slices.IndexFunc(l.Drives, func(d api.Drive) bool { return d.ID == retired.ID })
+	if i < 0 && g.leaveGroup() {
+		return removeRetired(g, retired)
+	}
 	if i < 0 { // the server drops the drives of a removed node by itself
 		return api.Drive{ID: retired.ID, Name: retired.Name, State: "removed"}, nil
 	}

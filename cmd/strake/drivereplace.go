@@ -53,6 +53,9 @@ func (c *driveReplaceCmd) Run(g *globals) error {
 		fmt.Fprintf(g.out.w, "job %d copies %s: 'strake job show %d' shows its progress\n", r.Job.ID, size(r.Old.Bytes), r.Job.ID)
 		return nil
 	}
+	if len(r.Job.SiblingIDs) > 0 { // the answer is from group 0
+		g.leaveGroup()
+	}
 	j, err := c.follow(g, r.Job)
 	outcome := cmp.Or(j.Note, "everything is copied: the old disk can be removed")
 	for i := 0; i < len(r.Job.SiblingIDs) && err == nil; i++ {

@@ -52,6 +52,32 @@ func (g *globals) groupData() (string, error) {
 	return dir, nil
 }
 
+// inFurtherGroup reports whether the command goes to a further group, by --group or by that group's data directory.
+func (g *globals) inFurtherGroup() bool {
+	return g.Server == "" && (g.group != nil || filepath.Base(filepath.Dir(filepath.Clean(g.Data))) == "groups")
+}
+
+// leaveGroup sends the further requests of a command to group 0, which answers for all groups. A further group passes
+// changes of nodes and drives on, so a command must wait for all groups before it says that a disk may go. It reports
+// whether the command was in a further group.
+func (g *globals) leaveGroup() bool {
+	if !g.inFurtherGroup() {
+		return false
+	}
+	if g.group == nil {
+		g.Data = filepath.Dir(filepath.Dir(filepath.Clean(g.Data)))
+	}
+	g.group, g.cachedClient = nil, nil
+	return true
+}
+
+// noteShared tells a user who has named a further group that the change of what reached the others too.
+func (g *globals) noteShared(what string) {
+	if g.inFurtherGroup() {
+		printWarning("All metadata groups share " + what + ", so this applies to all of them.")
+	}
+}
+
 // loadGroup loads the configuration of the group that --group selects, by default group 0.
 func (f configFlags) loadGroup(g *globals) (config.Config, error) {
 	cfg, err := f.load(g)

@@ -239,6 +239,7 @@ func (c *jobRateCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
+	g.noteShared("the rate of jobs")
 	if r.Rate < 0 {
 		return g.out.done(r, "jobs read without a rate limit")
 	}

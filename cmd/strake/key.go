@@ -51,6 +51,7 @@ func (c *keyPasswdCmd) Run(g *globals) error {
 	if _, err := client.Invoke(g.ctx, g.client(), apiv1.SetKeyringPassword, api.Passwd{Old: old, New: fresh}); err != nil {
 		return err
 	}
+	g.noteShared("the keys")
 	b, err := textfile.Read(generated)
 	fileUpdated := err == nil && string(textfile.TrimEnd(textfile.Decode(b))) == string(textfile.TrimEnd([]byte(fresh)))
 	if fileUpdated && g.Server == "" {
@@ -82,6 +83,7 @@ func (c *keyProtectCmd) Run(g *globals) (err error) {
 	if _, err := client.Invoke(g.ctx, g.client(), apiv1.ProtectKeyring, req); err != nil {
 		return err
 	}
+	g.noteShared("the keys")
 	if c.Off {
 		return g.out.done(api.Empty{}, "the password is in the data directory again: whoever steals the machine can read all files")
 	}
@@ -219,11 +221,15 @@ func (c *keyWrapCmd) Run(g *globals) error {
 		before = keyFileFingerprint(g)
 	}
 	err := change(g, apiv1.WrapKeyring, req, c.Name, "%s opens the keyring from now on")
-	if err == nil && before != "" && keyFileFingerprint(g) != before {
+	if err != nil {
+		return err
+	}
+	g.noteShared("the keys")
+	if before != "" && keyFileFingerprint(g) != before {
 		printWarning("the key file was missing or changed, so your copies of the earlier one no longer open the keyring. " +
 			"Copy the new file, or put the earlier one back and repeat this command")
 	}
-	return err
+	return nil
 }
 
 // keyFileFingerprint identifies the key file that wraps the keyring. It returns "" if there is none, or after an error.
@@ -242,7 +248,11 @@ type keyUnwrapCmd struct {
 }
 
 func (c *keyUnwrapCmd) Run(g *globals) error {
-	return change(g, apiv1.UnwrapKeyring, api.Named{Name: c.Name}, c.Name, "%s no longer opens the keyring")
+	err := change(g, apiv1.UnwrapKeyring, api.Named{Name: c.Name}, c.Name, "%s no longer opens the keyring")
+	if err == nil {
+		g.noteShared("the keys")
+	}
+	return err
 }
 
 type keyRotateCmd struct {

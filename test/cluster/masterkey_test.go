@@ -65,7 +65,7 @@ func TestOneMasterKey(t *testing.T) {
 	leader.run("kit", "remove", saved.Key.ID())
 	opens(saved.Key.KEK(), false)
 	leader.in(1).run("key", "unwrap", "file") // it is not there
-	leader.in(1).refused("without --group", "key", "unwrap", "password")
+	leader.in(1).refused("is the only wrapping", "key", "unwrap", "password")
 
 	for _, m := range append(first, others...) {
 		m.kill()

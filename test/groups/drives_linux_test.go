@@ -46,9 +46,6 @@ func TestDrivesExistOnce(t *testing.T) {
 	for _, d := range list.Drives {
 		await(d.Name, "--group 1", "is the same disk", func(p api.Drive) bool { return p.Location == d.Location+"/.strake/groups/1" })
 	}
-	for _, command := range []string{"drive set main --tier cold", "drive evacuate main", "drive remove main", "job rate 1MiB"} {
-		refused("without --group", strings.Fields(command+" --group 1")...)
-	}
 
 	t.Log("a script that repeats each change for group 1 succeeds")
 	bucket := func(name string) string {
@@ -72,9 +69,6 @@ func TestDrivesExistOnce(t *testing.T) {
 	c.run(n, "drive", "remove", "own", "--wait", "--group", "1")
 	part := *n
 	part.data = filepath.Join(n.data, "groups", "1")
-	if out, err := c.try(&part, "cluster", "cordon", "n3"); err == nil || !strings.Contains(out, "all groups share the nodes") {
-		t.Errorf("group 1 cordons a node: %s", out)
-	}
 	for _, change := range []string{"cordon n3", "uncordon n3", "one-copy refuse", "learners --none"} {
 		c.run(n, strings.Fields("cluster "+change)...)
 		c.run(&part, strings.Fields("cluster "+change)...)

@@ -8,6 +8,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/door/rest"
 )
 
@@ -21,7 +22,8 @@ const (
 // server.
 func (l *Agent) leave(ctx context.Context, _ api.Empty) (api.ClusterLeft, error) {
 	if l.Config.Group != 0 {
-		return api.ClusterLeft{}, fsapi.Errorf(fsapi.Invalid, "all groups share the nodes: run 'strake cluster leave' without --group")
+		return api.ClusterLeft{}, fsapi.Errorf(fsapi.Invalid, "a node can only leave all groups at once, which stops its server: run %s",
+			shell.Inline("strake cluster leave --data %s", l.Dir.First().Path))
 	}
 	out, err := leaveCluster(ctx, func() error {
 		h, err := callOnce[peer.Health](ctx, l.leaderLink(), peer.OpHealth, peer.HealthRequest{Leave: true})

@@ -9,6 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/apiv1"
@@ -79,8 +80,9 @@ type AdminOptions struct {
 
 // Admin implements the 'strake cluster' commands on the leader. It has no state of its own.
 type Admin struct {
-	o  AdminOptions
-	ns *Nodes
+	o     AdminOptions
+	ns    *Nodes
+	first *client.Client // for PassOn
 
 	// From the options of ns.
 	n       *datadir.Node
@@ -95,7 +97,10 @@ type Admin struct {
 // NewAdmin returns an Admin for the nodes of an open store.
 func NewAdmin(ns *Nodes, o AdminOptions) *Admin {
 	m := ns.o.Drives()
-	return &Admin{o: o, ns: ns, n: ns.n, term: ns.o.Term, meta: ns.o.Meta, drives: m.Table, manager: m, upkeep: ns.o.Upkeep(), tally: ns.o.Tally()}
+	return &Admin{
+		o: o, ns: ns, first: DialFirst(ns.n),
+		n: ns.n, term: ns.o.Term, meta: ns.o.Meta, drives: m.Table, manager: m, upkeep: ns.o.Upkeep(), tally: ns.o.Tally(),
+	}
 }
 
 // Endpoints returns the REST routes of the configuration, and those below /v1/cluster except for groups.
@@ -108,18 +113,18 @@ func (a *Admin) Endpoints() []rest.Endpoint {
 		rest.JSON(apiv1.LeaderStatus, rest.RoleRead, a.o.Status),
 		rest.JSON(apiv1.CheckCluster, rest.RoleRead, a.check),
 		rest.JSON(apiv1.InitCluster, rest.RoleAdmin, a.create),
-		mapChange(a.ns, apiv1.InviteNode, a.invite, nil),
+		mapChange(a, apiv1.InviteNode, a.invite),
 		rest.JSON(apiv1.AutomateCluster, rest.RoleAdmin, a.automate),
-		mapChange(a.ns, apiv1.SetOneCopy, a.setOneCopy, hasOneCopy),
-		mapChange(a.ns, apiv1.SetVoters, a.setVoters, hasVoters(a.n.Config.Group)),
-		mapChange(a.ns, apiv1.SetLearners, a.setLearners, hasLearners),
+		mapChange(a, apiv1.SetOneCopy, a.setOneCopy),
+		rest.JSON(apiv1.SetVoters, rest.RoleAdmin, a.nameVoters),
+		mapChange(a, apiv1.SetLearners, a.setLearners),
 		rest.JSON(apiv1.MoveLeader, rest.RoleAdmin, a.transferLeadership),
 		rest.JSON(apiv1.FindNodes, rest.RoleAdmin, a.find),
 		rest.JSON(apiv1.AdoptHistory, rest.RoleAdmin, a.adoptHistory),
-		mapChange(a.ns, apiv1.CordonNode, a.adminStateCommand(member.Cordoned), hasAdminState(member.Cordoned)),
-		mapChange(a.ns, apiv1.DrainNode, a.adminStateCommand(member.Draining), hasAdminState(member.Draining)),
-		mapChange(a.ns, apiv1.UncordonNode, a.adminStateCommand(member.InService), hasAdminState(member.InService)),
-		rest.JSON(apiv1.RemoveNode, rest.RoleAdmin, a.remove),
+		mapChange(a, apiv1.CordonNode, a.adminStateCommand(member.Cordoned)),
+		mapChange(a, apiv1.DrainNode, a.adminStateCommand(member.Draining)),
+		mapChange(a, apiv1.UncordonNode, a.adminStateCommand(member.InService)),
+		rest.JSON(apiv1.RemoveNode, rest.RoleAdmin, a.removeShared),
 		rest.JSON(apiv1.LeaveCluster, rest.RoleAdmin, a.leave),
 	}
 }

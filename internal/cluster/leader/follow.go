@@ -4,16 +4,19 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"path"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/member"
 	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/apiv1"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/core/shell"
 	"github.com/strakefs/strake/internal/door/rest"
 )
 
@@ -26,44 +29,46 @@ const followRetry = 500 * time.Millisecond
 // converted.
 func FollowsMap(ns *Nodes) bool { return ns.o.Member != nil }
 
-// mapChange returns the endpoint of a command that changes the cluster map. A group that follows the map refuses it,
-// unless inForce finds the change in the map: scripts for releases before 0.23.0 repeat it in each group.
-func mapChange[Req, Resp any](ns *Nodes, route apiv1.JSON[Req, Resp], change func(context.Context, Req) (Resp, error),
-	inForce func(*peer.Map, Req) bool,
-) rest.Endpoint {
-	if !FollowsMap(ns) {
-		return rest.JSON(route, rest.RoleAdmin, change)
+// mapChange returns the endpoint of a command that changes the cluster map. A group that follows the map passes it on.
+func mapChange[Req, Resp any](a *Admin, route apiv1.JSON[Req, Resp], change func(context.Context, Req) (Resp, error)) rest.Endpoint {
+	if FollowsMap(a.ns) {
+		change = func(ctx context.Context, req Req) (Resp, error) { return PassOn(ctx, a.first, route, req) }
 	}
-	return rest.JSON(route, rest.RoleAdmin, func(_ context.Context, req Req) (out Resp, err error) {
-		if m, _ := ns.o.Map(); m == nil || inForce == nil || !inForce(m, req) {
-			err = fsapi.Errorf(fsapi.Invalid, "all groups share the nodes: run 'strake cluster %s' without --group", path.Base(route.Path))
+	return rest.JSON(route, rest.RoleAdmin, change)
+}
+
+// nameVoters is setVoters in any group. A group that follows the map passes it on, unless it has those voters: they may
+// differ from those of group 0.
+func (a *Admin) nameVoters(ctx context.Context, req api.ClusterVoters) (out api.ClusterChanged, err error) {
+	if !FollowsMap(a.ns) {
+		return a.setVoters(ctx, req)
+	}
+	m, _ := a.ns.o.Map()
+	if len(req.Names) > 0 && slices.Equal(m.Group(a.n.Config.Group).Want, slices.Sorted(slices.Values(req.Names))) {
+		return api.ClusterChanged{Note: "this group has those voters already, or is changing to them"}, nil
+	}
+	out, err = PassOn(ctx, a.first, apiv1.SetVoters, req)
+	out.Note = problem.Lines(out.Note, "a group that was created with other voters than group 0 keeps them: see 'strake cluster group list'")
+	return out, err
+}
+
+// removeShared is remove in any group. A further group passes the command on, but never gives up the data of another
+// group: if some would be lost, and req accepts that, it only retires its own drives.
+func (a *Admin) removeShared(ctx context.Context, req api.ClusterRemove) (api.ClusterLeft, error) {
+	if !FollowsMap(a.ns) || !rest.IsDirect(ctx) {
+		if _, err := a.ns.Table.ByName(req.Name); err != nil && a.drives.Sharing.Active() && a.ns.Table.WasRemoved(req.Name) {
+			return api.ClusterLeft{Name: req.Name, HasLeft: true}, nil // a repetition: see PassOn
 		}
+		return a.remove(ctx, req)
+	}
+	out, err := PassOn(ctx, a.first, apiv1.RemoveNode, api.ClusterRemove{Name: req.Name})
+	if err == nil || client.NeedsConsent(err) || errors.Is(err, fsapi.NotExist) || !req.AcceptLoss {
 		return out, err
-	})
-}
-
-func hasOneCopy(m *peer.Map, req api.ClusterOneCopy) bool {
-	choice, err := member.ParseOneCopy(req.Choice)
-	return err == nil && m.OneCopy == choice
-}
-
-func hasAdminState(state member.AdminState) func(*peer.Map, api.Named) bool {
-	return func(m *peer.Map, req api.Named) bool {
-		return slices.ContainsFunc(m.Members, func(n member.Member) bool { return n.Name == req.Name && n.AdminState == state })
 	}
-}
-
-func hasVoters(group uint32) func(*peer.Map, api.ClusterVoters) bool {
-	return func(m *peer.Map, req api.ClusterVoters) bool {
-		g, names := m.Group(group), slices.Sorted(slices.Values(req.Names))
-		return len(names) > 0 && slices.Equal(g.Want, names) || len(g.Want) == 0 && slices.Equal(slices.Sorted(slices.Values(g.Voters)), names)
-	}
-}
-
-func hasLearners(m *peer.Map, req api.ClusterVoters) bool {
-	have := member.Names(slices.DeleteFunc(slices.Clone(m.Members), func(n member.Member) bool { return !n.Learner }))
-	slices.Sort(have)
-	return slices.Equal(have, slices.Sorted(slices.Values(req.Names)))
+	out, err = a.remove(ctx, req)
+	out.HasLeft, out.Note = false, problem.Lines(fmt.Sprintf("only group %d has given it up: run %s for group 0 too",
+		a.n.Config.Group, shell.Inline("strake cluster remove %s --lose", req.Name)), out.Note)
+	return out, err
 }
 
 // Pending says why a further group does not match the cluster map yet; "" if it does.

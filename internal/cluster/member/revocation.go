@@ -26,6 +26,11 @@ func (t *Table) revocationOf(m *Member) Revocation {
 	return Revocation(hex.EncodeToString(mac.Sum(nil)[:16]))
 }
 
+// WasRemoved reports whether one of the last maxRemoved nodes that were removed had this name.
+func (t *Table) WasRemoved(name string) bool {
+	return slices.ContainsFunc(t.record().Removed, func(m Member) bool { return m.Name == name })
+}
+
 // Revocations returns those of the last maxRemoved nodes that were removed.
 func (t *Table) Revocations() (list []Revocation) {
 	for _, m := range t.record().Removed {

@@ -13,13 +13,14 @@ import (
 // confirmation collects the losses of protection that one request causes. It belongs to the request's goroutine.
 type confirmation struct {
 	ask     bool
+	direct  bool // see IsDirect
 	warning string
 }
 
 type confirmationKey struct{}
 
 func withConfirmation(r *http.Request) (context.Context, *confirmation) {
-	c := &confirmation{ask: r.Header.Get(api.ConfirmHeader) == api.ConfirmAsk}
+	c := &confirmation{ask: r.Header.Get(api.ConfirmHeader) == api.ConfirmAsk, direct: isDirect(r)}
 	return context.WithValue(r.Context(), confirmationKey{}, c), c
 }
 
@@ -45,6 +46,16 @@ func Confirm(ctx context.Context, losses ...string) error {
 func Asks(ctx context.Context) bool {
 	c, ok := ctx.Value(confirmationKey{}).(*confirmation)
 	return ok && c.ask
+}
+
+// IsDirect reports whether the request of a JSON endpoint comes from a user's command, and not from another server.
+func IsDirect(ctx context.Context) bool {
+	c, ok := ctx.Value(confirmationKey{}).(*confirmation)
+	return ok && c.direct
+}
+
+func isDirect(r *http.Request) bool {
+	return r.Header.Get(api.WaitHeader) != "" && r.Host != "group" // servers do not set the header, and proxyRequest sets that host
 }
 
 // addTo puts the warning into the answer that resp points to.

@@ -191,7 +191,7 @@ func (d *Door) endpointHandler(e Endpoint, onSocket bool) http.Handler {
 			a.Resource = r.PathValue("path")
 			if onSocket {
 				a.User, a.Address = "local/socket", ""
-				a.Direct = r.Header.Get(api.WaitHeader) != "" && r.Host != "group" // servers do not set the header, and proxyRequest sets that host
+				a.Direct = isDirect(r)
 			}
 		})
 		w.Header().Set("Cache-Control", "no-cache") // prevents heuristic freshness (RFC 9111, 4.2.2)

@@ -104,6 +104,7 @@ func New(o Options) *API {
 	devices := &Devices{routes: o.Routes, config: cfg, meta: o.Meta, volumes: o.Volumes, socket: o.NBDSocket}
 	rights := grants.New(grants.Options{Users: o.Users, Tokens: o.Tokens, Links: o.Shares, Access: o.Access, Volumes: o.Volumes, Config: o.Settings.Now})
 	snapshots := &snapshotAdmin{meta: o.Meta, users: o.Users, volumes: o.Volumes, routes: o.Routes}
+	first := leader.DialFirst(o.Node)
 	master := &MasterKey{
 		node: o.Node, meta: o.Meta, nodes: o.Nodes, host: o.Host, routes: o.Routes, backups: o.Backups,
 		failover: o.Failover, sem: make(chan struct{}, 1),
@@ -135,7 +136,7 @@ func New(o Options) *API {
 		people:    &peopleAdmin{users: o.Users, access: o.Access, grants: rights, volumes: o.Volumes, refuseDevice: snapshots.refuseDevice},
 		keys: &keyAdmin{
 			node: o.Node, meta: o.Meta, drives: table, nodes: o.Nodes, upkeep: o.Upkeep, volumes: o.Volumes,
-			backups: o.Backups, master: master, routes: o.Routes, failover: o.Failover,
+			backups: o.Backups, master: master, routes: o.Routes, first: first, failover: o.Failover,
 		},
 		tokens: &tokenAdmin{tokens: o.Tokens, grants: rights},
 		users:  &userAdmin{users: o.Users, access: o.Access, grants: rights},
@@ -154,7 +155,7 @@ func New(o Options) *API {
 	a.paths.ownVolume = a.trash.ownVolume
 	a.Risks = &Risks{Copies: a.Copies, groups: o.Groups, routes: o.Routes, kits: a.Kits}
 	a.All = &AllGroups{
-		groups: o.Groups, routes: o.Routes, fs: o.Node.FS, place: o.GroupPlace, billing: o.Billing,
+		groups: o.Groups, routes: o.Routes, first: first, fs: o.Node.FS, place: o.GroupPlace, billing: o.Billing,
 		paths: a.paths, drives: a.Drives, jobs: jobs, keys: a.keys, metadata: a.Metadata,
 	}
 	return a

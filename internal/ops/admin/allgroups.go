@@ -28,6 +28,7 @@ import (
 type AllGroups struct {
 	groups   *group.Groups
 	routes   *route.Table
+	first    *client.Client // for leader.PassOn
 	fs       osfs.FS
 	place    func(where string, number uint32) (string, error)
 	billing  *billing.Ledger

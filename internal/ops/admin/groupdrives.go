@@ -13,6 +13,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/apiv1"
@@ -37,40 +38,6 @@ import (
 func (h *AllGroups) publish(ctx context.Context) bool {
 	_ = h.groups.Publish(ctx) // retried in the background; 'strake cluster group list' shows a failure
 	return h.drives.drives.Sharing.Active()
-}
-
-// sharedPart returns the drive of group 0 that this further group's drive is a part of. It returns false in group 0,
-// and for a drive that only this group has.
-//
-// Only group 0 changes a shared drive. But scripts for releases before 0.23.0 repeat each change in every group, so a
-// change that is in force already succeeds.
-func (h *AllGroups) sharedPart(ctx context.Context, name string) (parent drives.Spec, ok bool) {
-	if t := h.drives.drives; t.Sharing.Follows(ctx) {
-		parent = t.Sharing.Parent(t.ByName(name))
-	}
-	return parent, parent.ID != 0 && !parent.Removed
-}
-
-// partHas reports whether a part has some settings and keys already, and is at path or in its directory below path.
-func (h *AllGroups) partHas(parent drives.Spec, path string, settings api.DriveSettings, keys *api.BucketKeys) bool {
-	t := h.drives.drives
-	id := t.ByName(parent.Name)
-	rec, _ := t.Record(id)
-	return (samePlace(path, parent.Where) || samePlace(path, rec.Where)) && t.InForce(id, api.DriveSet{DriveSettings: settings, Keys: keys})
-}
-
-// samePlace reports whether path, as typed on a node, names the recorded location where.
-func samePlace(path, where string) bool {
-	_, onNode, ok := drives.SplitNodePath(where)
-	return path == where || ok && path == onNode
-}
-
-// nonZero returns nil for the zero value, which in a request stands for a setting that was not given.
-func nonZero[T comparable](v T) *T {
-	if v == *new(T) {
-		return nil
-	}
-	return &v
 }
 
 // listTimeout is how long a listing waits for a further group.
@@ -185,8 +152,7 @@ func (h *AllGroups) merge(ctx context.Context, d *api.Drive, ps parts) {
 		d.Segments, d.Bytes, d.CachedBytes, d.Errors = d.Segments+p.Segments, d.Bytes+p.Bytes, d.CachedBytes+p.CachedBytes, d.Errors+p.Errors
 		d.QuarantinedBytes += p.QuarantinedBytes
 		d.LastError = cmp.Or(d.LastError, p.LastError)
-		unreachable := p.State == drive.Suspect.String() || p.State == drive.Offline.String()
-		if unreachable && p.Error != "" && d.State == drive.Online.String() {
+		if unreachable(p) && d.State == drive.Online.String() {
 			d.State, d.Error = p.State, fmt.Sprintf("group %d: %s", a.Group, p.Error) // it is online only when all groups can use it
 		} else if p.State != d.State {
 			notes = problem.Lines(notes, fmt.Sprintf("in group %d it is %s", a.Group, p.State))
@@ -201,6 +167,10 @@ func (h *AllGroups) merge(ctx context.Context, d *api.Drive, ps parts) {
 		notes = problem.Lines(notes, "the figures do not include "+problem.OneLine(err))
 	}
 	d.Note = problem.Lines(d.Note, notes)
+}
+
+func unreachable(d *api.Drive) bool {
+	return (d.State == drive.Suspect.String() || d.State == drive.Offline.String()) && d.Error != ""
 }
 
 // pullNote says whether the disk of a leaving drive may be pulled; "" if no further group has anything on it.
@@ -243,35 +213,33 @@ func (h *AllGroups) showDrive(ctx context.Context, req api.Named) (api.Drive, er
 	return h.withParts(ctx, d), nil
 }
 
-// newDriveAt gives a new bucket the endpoint of the server's environment, if it takes its keys from there too. A
-// further group is told its locations in full.
-func (h *AllGroups) newDriveAt(where string, keys *api.BucketKeys) string {
-	if keys != nil || h.keys.node.Config.Group != 0 {
+// newDriveAt gives a new bucket the endpoint of the server's environment, if it takes its keys from there too. Group 0
+// tells a further group its locations in full.
+func (h *AllGroups) newDriveAt(ctx context.Context, where string, keys *api.BucketKeys) string {
+	if keys != nil || h.keys.node.Config.Group != 0 && !rest.IsDirect(ctx) {
 		return where
 	}
 	return config.NewDriveAt(os.Getenv, where)
 }
 
-func (h *AllGroups) addDrive(ctx context.Context, req api.DriveAdd) (api.Drive, error) {
+func (h *AllGroups) addDrive(ctx context.Context, req api.DriveAdd) (_ api.Drive, err error) {
 	sharing := h.drives.drives.Sharing
-	if parent, shared := h.sharedPart(ctx, req.Name); shared && !req.TakeOver {
-		if !h.partHas(parent, req.Path, api.DriveSettings{
-			Tier: nonZero(req.Tier), Domain: nonZero(req.Domain), ReserveBytes: nonZero(req.ReserveBytes), Quota: nonZero(req.Quota),
-			Rate: nonZero(req.Rate), Calls: nonZero(req.Calls), Deadline: nonZero(req.Deadline), Spindown: nonZero(req.Spindown),
-			Cache: nonZero(req.Cache), RateSchedule: nonZero(req.RateSchedule),
-		}, req.Keys) {
-			return api.Drive{}, fsapi.Errorf(fsapi.Exist, "all groups share drive %s, which has another place or other settings: "+
-				"run 'strake drive set' without --group, or choose another name", req.Name)
+	req.Path = h.newDriveAt(ctx, req.Path, req.Keys)
+	if _, shared := h.sharedPart(ctx, req.Name); shared && !req.TakeOver {
+		return h.addedPart(ctx, &req)
+	}
+	own := sharing.Follows(ctx) && !req.TakeOver
+	if own {
+		if req.Path, err = h.ownPlace(ctx, &req); err != nil {
+			return api.Drive{}, err
 		}
-		return h.drives.showDrive(ctx, api.Named{Name: req.Name})
 	}
 	defer sharing.Wake()
-	req.Path = h.newDriveAt(req.Path, req.Keys)
 	d, err := h.drives.addDrive(ctx, req)
 	if err != nil {
 		return d, err
 	}
-	if sharing.Follows(ctx) && !req.TakeOver {
+	if own {
 		d.Note = problem.Lines(d.Note, "only this group uses the drive, and recovery kits do not list it. Without --group, a drive serves all groups")
 	}
 	if h.publish(ctx) && !req.TakeOver || d.Kind == drives.KindDir {
@@ -294,12 +262,12 @@ func (h *AllGroups) addDrive(ctx context.Context, req api.DriveAdd) (api.Drive, 
 }
 
 func (h *AllGroups) setDrive(ctx context.Context, req api.DriveSet) (api.Drive, error) {
-	own := api.DriveSet{Name: req.Name, Path: req.Path, TakeOver: req.TakeOver} // the only fields that a further group may change itself
-	if _, shared := h.sharedPart(ctx, req.Name); shared && req != own {
-		if t := h.drives.drives; !t.InForce(t.ByName(req.Name), req) {
-			return api.Drive{}, drives.ErrShared("drive set")
-		}
-		return h.drives.showDrive(ctx, api.Named{Name: req.Name})
+	own := ownChange(&req)
+	if req != own && h.passesOn(ctx, req.Name) {
+		return h.setPart(ctx, req)
+	}
+	if h.wasRenamed(&req) {
+		return h.showDrive(ctx, api.Named{Name: *req.Rename})
 	}
 	ps := h.parts(ctx, req.Name) // before the name or the place changes
 	d, err := h.drives.setDrive(ctx, req)
@@ -325,11 +293,11 @@ func (h *AllGroups) setDrive(ctx context.Context, req api.DriveSet) (api.Drive, 
 }
 
 func (h *AllGroups) evacuateDrive(ctx context.Context, req api.Named) (api.Drive, error) {
-	if parent, shared := h.sharedPart(ctx, req.Name); shared {
-		if state, _ := drive.ParseState(parent.State); !state.Leaving() { // an unknown state is not leaving
-			return api.Drive{}, drives.ErrShared("drive evacuate")
-		}
-		return h.drives.showDrive(ctx, api.Named{Name: req.Name})
+	if h.passesOn(ctx, req.Name) {
+		return leader.PassOn(ctx, h.first, apiv1.EvacuateDrive, req)
+	}
+	if d, ok := h.wasRemoved(ctx, req.Name); ok {
+		return d, nil
 	}
 	d, err := h.drives.evacuateDrive(ctx, req)
 	if err != nil {
@@ -345,15 +313,21 @@ func (h *AllGroups) evacuateDrive(ctx context.Context, req api.Named) (api.Drive
 }
 
 func (h *AllGroups) replaceDrive(ctx context.Context, req api.DriveReplace) (api.DriveReplaced, error) {
-	if parent, shared := h.sharedPart(ctx, req.Name); shared {
-		return h.replacedPart(ctx, parent, req)
+	if h.passesOn(ctx, req.Name) {
+		req.Path = h.rootOf(req.Path)
+		return leader.PassOn(ctx, h.first, apiv1.ReplaceDrive, req)
 	}
 	ps := h.parts(ctx, req.Name)
 	if err := route.Failures(ps); err != nil {
 		return api.DriveReplaced{}, fsapi.Errorf(fsapi.NoDevice, "nothing was changed: try again when all groups answer: %w", err)
 	}
-	req.Path = h.newDriveAt(req.Path, req.Keys)
+	req.Path = h.newDriveAt(ctx, req.Path, req.Keys)
 	out, err := h.drives.replaceDrive(ctx, req)
+	if errors.Is(err, fsapi.Exist) || errors.Is(err, fsapi.Invalid) { // only now, since a new disk may have the path of the old one
+		if earlier, ok := h.wasReplaced(ctx, &req); ok {
+			return earlier, nil
+		}
+	}
 	if err != nil {
 		return out, err
 	}
@@ -380,21 +354,6 @@ func (h *AllGroups) replaceDrive(ctx context.Context, req api.DriveReplace) (api
 	return out, cmp.Or(unstarted, partialFailure(route.Failures(answers)))
 }
 
-// replacedPart answers the repetition, in a further group, of a replacement that group 0 has begun.
-func (h *AllGroups) replacedPart(ctx context.Context, parent drives.Spec, req api.DriveReplace) (out api.DriveReplaced, err error) {
-	list, err := h.jobs.listJobs(ctx, api.Empty{})
-	if err != nil {
-		return out, err
-	}
-	i := slices.IndexFunc(list.Jobs, isReplaceJob(req.Name))
-	if i < 0 || !h.partHas(parent, req.Path, req.DriveSettings, req.Keys) {
-		return out, drives.ErrShared("drive replace")
-	}
-	out.Job = list.Jobs[i]
-	out.Drive, err = h.drives.showDrive(ctx, api.Named{Name: req.Name})
-	return out, err
-}
-
 // isReplaceJob matches the jobs that copy the data of a replaced drive to the drive named to.
 func isReplaceJob(to string) func(api.Job) bool {
 	return func(j api.Job) bool { return j.Kind == upkeep.JobReplace && j.Args[1] == to }
@@ -402,13 +361,17 @@ func isReplaceJob(to string) func(api.Job) bool {
 
 // replaceJobs returns the jobs with which further groups copy their parts to a new drive.
 func (h *AllGroups) replaceJobs(ctx context.Context, old parts, to string) (ids []uint64, err error) {
-	h.lists(ctx) // waits until the groups have applied the map
+	lists := h.lists(ctx) // waits until the groups have applied the map
 	for _, p := range old {
 		if p.Value == nil {
 			continue
 		}
 		list, _ := client.Invoke(ctx, h.routes.Client(p.Group), apiv1.ListJobs, api.Empty{})
-		if i := slices.IndexFunc(list.Jobs, isReplaceJob(to)); i >= 0 {
+		// While the old part has the name, a job for that name is from an earlier replacement.
+		begun := slices.ContainsFunc(lists, func(l route.Answer[api.Drives]) bool {
+			return l.Group == p.Group && slices.ContainsFunc(l.Value.Drives, func(d api.Drive) bool { return d.Name == to && d.ID != p.Value.ID })
+		})
+		if i := slices.IndexFunc(list.Jobs, isReplaceJob(to)); i >= 0 && begun {
 			ids = appendJob(ids, p.Group, list.Jobs[i].ID)
 		} else {
 			err = fsapi.Errorf(fsapi.Busy, "the drive is replaced, but group %d has not begun to copy its data: "+
@@ -422,8 +385,15 @@ func (h *AllGroups) replaceJobs(ctx context.Context, old parts, to string) (ids 
 // data. Group 0 forgets the drive last, so that the command can be repeated by name until all parts are gone.
 func (h *AllGroups) removeDrive(ctx context.Context, req api.DriveRemove) (api.Drive, error) {
 	sharing, id := h.drives.drives.Sharing, h.drives.drives.ByName(req.Name)
-	if err := sharing.CheckRemoval(ctx, "drive remove", id); err != nil {
-		return api.Drive{}, err
+	refusal := sharing.CheckRemoval(ctx, "drive remove", id)
+	if rest.IsDirect(ctx) && h.passesOn(ctx, req.Name) && (refusal != nil || !req.AcceptLoss || id == 0) {
+		return h.removePart(ctx, req)
+	}
+	if refusal != nil {
+		return api.Drive{}, refusal
+	}
+	if d, ok := h.wasRemoved(ctx, req.Name); ok {
+		return d, nil
 	}
 	ps := h.parts(ctx, req.Name)
 	if !slices.ContainsFunc(ps, func(p route.Answer[*api.Drive]) bool { return p.Value != nil || p.Err != nil }) {

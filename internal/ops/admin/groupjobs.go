@@ -7,10 +7,10 @@ import (
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/client"
+	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/apiv1"
-	"github.com/strakefs/strake/internal/store/drives"
 )
 
 // jobsPerGroup makes job IDs unique in a cluster: job 7 of group 1 is 1000000007.
@@ -122,7 +122,7 @@ func appendJob(ids []uint64, group uint32, id uint64) []uint64 {
 
 func (h *AllGroups) jobRate(ctx context.Context, req api.JobRate) (api.JobRate, error) {
 	if h.drives.drives.Sharing.Follows(ctx) && req.Rate != h.jobs.upkeep.Rate() {
-		return req, drives.ErrShared("job rate")
+		return leader.PassOn(ctx, h.first, apiv1.SetJobRate, req)
 	}
 	out, err := h.jobs.jobRate(ctx, req)
 	if err != nil || h.publish(ctx) {

@@ -14,9 +14,12 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/keyring"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/client"
 	"github.com/strakefs/strake/internal/cluster/leader"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/apiv1"
+	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/internal/store"
@@ -36,6 +39,7 @@ type keyAdmin struct {
 	backups  *backup.Manager
 	master   *MasterKey
 	routes   *route.Table
+	first    *client.Client // for leader.PassOn
 	nodes    *leader.Nodes
 	failover bool
 }
@@ -43,10 +47,10 @@ type keyAdmin struct {
 // passwd rewraps the keyring with a new password. Unless the configuration supplies the password, it also updates
 // the password file for the next start.
 func (h *keyAdmin) passwd(ctx context.Context, req api.Passwd) (api.Empty, error) {
-	defer h.master.lock()()
-	if h.master.follows() && h.node.Keys.HasPassword([]byte(req.New)) {
-		return api.Empty{}, nil
+	if h.master.follows() {
+		return leader.PassOn(ctx, h.first, apiv1.SetKeyringPassword, req)
 	}
+	defer h.master.lock()()
 	if err := h.master.checkChange(); err != nil {
 		return api.Empty{}, err
 	}
@@ -57,6 +61,9 @@ func (h *keyAdmin) passwd(ctx context.Context, req api.Passwd) (api.Empty, error
 		return api.Empty{}, err
 	}
 	old, fresh := []byte(req.Old), []byte(req.New)
+	if h.repeatsPassword(req.New) {
+		old = fresh
+	}
 	given, err := h.node.GivenPassword()
 	if err != nil {
 		return api.Empty{}, err
@@ -73,6 +80,12 @@ func (h *keyAdmin) passwd(ctx context.Context, req api.Passwd) (api.Empty, error
 	return api.Empty{}, errors.Join(h.backups.Flush(ctx), h.master.publish(ctx)) // the copies on the drives
 }
 
+// repeatsPassword reports whether a new password is the present one, on a store whose scripts may repeat a change for each
+// metadata group: see leader.PassOn.
+func (h *keyAdmin) repeatsPassword(password string) bool {
+	return h.master.hasGroups() && h.node.Keys.HasPassword([]byte(password))
+}
+
 // minProtectedLen is the minimum length, in characters, of a password that must withstand offline guessing.
 const minProtectedLen = 12
 
@@ -87,10 +100,10 @@ func checkProtectedLen(password string) error {
 // protect sets a new password that the server and all voters keep only in memory, so that stolen disks cannot be
 // decrypted. With req.Off, it stores the password on disk again.
 func (h *keyAdmin) protect(ctx context.Context, req api.KeyProtect) (api.Empty, error) {
-	defer h.master.lock()()
-	if h.master.follows() && datadir.PasswordDir(h.node).Protected() != req.Off && (req.Off || h.node.Keys.HasPassword([]byte(req.New))) {
-		return api.Empty{}, nil
+	if h.master.follows() {
+		return leader.PassOn(ctx, h.first, apiv1.ProtectKeyring, req)
 	}
+	defer h.master.lock()()
 	if err := h.master.checkChange(); err != nil {
 		return api.Empty{}, err
 	}
@@ -135,17 +148,17 @@ func (h *keyAdmin) protect(ctx context.Context, req api.KeyProtect) (api.Empty, 
 // keyring. A new password also replaces the obsolete password file, unless the configuration supplies the
 // password.
 func (h *keyAdmin) wrapKeys(ctx context.Context, req api.KeyWrap) (api.Empty, error) {
-	defer h.master.lock()()
-	if h.master.follows() && h.hasWrapping(req.Name) && (req.Password == "" || h.node.Keys.HasPassword([]byte(req.Password))) {
-		return api.Empty{}, nil
+	if h.master.follows() {
+		return leader.PassOn(ctx, h.first, apiv1.WrapKeyring, req)
 	}
+	defer h.master.lock()()
 	if err := h.master.checkChange(); err != nil {
 		return api.Empty{}, err
 	}
 	if req.Password != "" && req.Name != keyring.KindPassword.String() {
 		return api.Empty{}, fsapi.Errorf(fsapi.Invalid, "a password was given, but %s is not a password", req.Name)
 	}
-	if req.Name == keyring.KindPassword.String() && h.hasWrapping(req.Name) {
+	if req.Name == keyring.KindPassword.String() && h.hasWrapping(req.Name) && !h.repeatsPassword(req.Password) {
 		return api.Empty{}, fsapi.Errorf(fsapi.Exist, "a password wraps the keyring already: change it with `strake key passwd`, which asks for the old one")
 	}
 	kek, err := h.node.FreshKEK(req.Name, req.Password)
@@ -166,6 +179,12 @@ func (h *keyAdmin) hasWrapping(name string) bool {
 	return slices.ContainsFunc(h.node.Keys.Wrappings(), func(w keyring.Wrapping) bool { return w.Name == name })
 }
 
+// mayWrap reports whether 'strake key wrap' knows a name.
+func (h *keyAdmin) mayWrap(name string) bool {
+	return name == keyring.KindPassword.String() || name == keyring.KindFile.String() ||
+		slices.ContainsFunc(h.node.Config.KMS, func(k config.KMS) bool { return k.Name == name })
+}
+
 // keepPassword puts a new password where the next start looks for it, unless
 // the configuration gives one.
 func (h *keyAdmin) keepPassword(req api.KeyWrap) error {
@@ -178,12 +197,15 @@ func (h *keyAdmin) keepPassword(req api.KeyWrap) error {
 }
 
 func (h *keyAdmin) unwrapKeys(ctx context.Context, req api.Named) (api.Empty, error) {
-	defer h.master.lock()()
-	if h.master.follows() && !h.hasWrapping(req.Name) {
-		return api.Empty{}, nil
+	if h.master.follows() {
+		return leader.PassOn(ctx, h.first, apiv1.UnwrapKeyring, req)
 	}
+	defer h.master.lock()()
 	if err := h.master.checkChange(); err != nil {
 		return api.Empty{}, err
+	}
+	if h.master.hasGroups() && !h.hasWrapping(req.Name) && h.mayWrap(req.Name) { // a repetition, and not a mistyped name
+		return api.Empty{}, h.master.publish(ctx)
 	}
 	keks, err := h.node.KEKs(func(w keyring.Wrapper) keyring.Wrapper { return w })
 	if err != nil {

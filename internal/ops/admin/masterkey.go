@@ -122,19 +122,21 @@ func (h *MasterKey) reseal(ctx context.Context, k datadir.SharedKeys) error {
 	return err
 }
 
-// checkChange fails if the wrappings cannot be changed here, or not for all groups.
+// checkChange fails if the wrappings cannot be changed for all groups.
 func (h *MasterKey) checkChange() error {
-	switch first := h.node.Config.Group == 0; {
-	case h.follows():
-		return fsapi.Errorf(fsapi.Invalid, "all groups share the password and the other keys: run the command without --group")
-	case first && !h.shared() && (len(h.host.States()) > 0 || !h.routes.Empty()): // routes too, since a node that has just joined hosts no group yet
+	if h.hasGroups() && !h.shared() {
 		return errOwnKeys
 	}
 	return nil
 }
 
-// follows reports whether this is a further group, whose wrappings group 0 changes. A change that is in force
-// already succeeds there, since scripts for releases before 0.23.0 repeat it in each group.
+// hasGroups reports whether this is group 0, and there are further groups. It looks at the routes too, since a node that
+// has just joined hosts no group yet.
+func (h *MasterKey) hasGroups() bool {
+	return h.node.Config.Group == 0 && (len(h.host.States()) > 0 || !h.routes.Empty())
+}
+
+// follows reports whether this is a further group, whose wrappings group 0 changes.
 func (h *MasterKey) follows() bool { return h.node.Config.Group != 0 && h.shared() }
 
 // checkVoters extends leader.CheckProtection to the voters of all groups.

@@ -192,6 +192,18 @@ func (s *Sharing) putTombstone(ctx context.Context, rec meta.DriveRecord) error 
 	return s.m.o.Meta.PutSettingJSON(ctx, tombstoneSetting+rec.ID.String(), d)
 }
 
+// Tombstone returns a drive with the given name that group 0 has forgotten while there were further groups.
+func (s *Sharing) Tombstone(ctx context.Context, name string) (found Spec, ok bool) {
+	err := s.m.o.Meta.EachSetting(ctx, tombstoneSetting, func(_ string, value []byte) error {
+		var d Spec
+		if json.Unmarshal(value, &d) == nil && d.Name == name && !s.m.Table.Recorded(d.ID) {
+			found = d
+		}
+		return nil
+	})
+	return found, err == nil && found.ID != 0
+}
+
 // BeginRemoval lets further groups give up their parts of drives before group 0 does, since each must check its own data.
 // Publish the catalog next, and call end once. If the drives are still in use then, or this leader dies, the groups take
 // their parts back.

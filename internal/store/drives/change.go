@@ -11,6 +11,7 @@ import (
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/problem"
+	"github.com/strakefs/strake/internal/core/units"
 )
 
 // Changed wakes the health loop and upkeep, which may have waited for a drive.
@@ -163,6 +164,7 @@ func (t *Table) InForce(id fsapi.DriveID, req api.DriveSet) bool {
 	assign(&rec.Where, req.Path)
 	assign(&rec.State, req.State)
 	applySettings(&rec, &req.DriveSettings)
+	rec.Tier, rec.RateSchedule = units.Keyword(rec.Tier), units.CanonicalTimetable(rec.RateSchedule)
 	if req.Keys != nil {
 		stored, err := t.StoredKeys(old)
 		if err != nil || *cmp.Or(stored, new(api.BucketKeys)) != *req.Keys {

@@ -118,20 +118,25 @@ func (s *Sharing) Parent(id fsapi.DriveID) (d Spec) {
 	return d
 }
 
-// CheckRemoval returns ErrShared in a further group if group 0 means to keep one of the drives.
+// CheckRemoval returns fsapi.Invalid in a further group if group 0 means to keep one of the drives.
 func (s *Sharing) CheckRemoval(ctx context.Context, command string, ids ...fsapi.DriveID) error {
 	if s.Follows(ctx) && slices.ContainsFunc(ids, func(id fsapi.DriveID) bool {
 		d := s.Parent(id)
 		return d.ID != 0 && !d.Removing && d.state() != drive.Retired && !d.Removed
 	}) {
-		return ErrShared(command)
+		return fsapi.Errorf(fsapi.Invalid, "all groups share the drives: run 'strake %s' without --group", command)
 	}
 	return nil
 }
 
-// ErrShared is the fsapi.Invalid for a change that would affect the other groups too, and is not in force yet.
-func ErrShared(command string) error {
-	return fsapi.Errorf(fsapi.Invalid, "all groups share the drives: run 'strake %s' without --group", command)
+// IsUnusedBucket reports whether req names a bucket or prefix that holds no drive.
+func (s *Sharing) IsUnusedBucket(ctx context.Context, req *api.DriveAdd) bool {
+	rec := meta.DriveRecord{Name: req.Name, Where: req.Path, Tier: cmp.Or(req.Tier, "hot")}
+	if s.m.check(&rec) != nil || rec.Kind != KindBucket || setKeys(ctx, s.m.n, &rec, req.Keys) != nil {
+		return false
+	}
+	_, err := s.driveAt(ctx, rec)
+	return errors.Is(err, fsapi.NotExist)
 }
 
 func (s *Sharing) problems() (out []problem.Problem) {
@@ -364,16 +369,16 @@ func (p *followPass) add(ctx context.Context, d Spec) error {
 }
 
 // driveAt returns the drive at the place of a record, and writes nothing there.
-func (p *followPass) driveAt(ctx context.Context, rec meta.DriveRecord) (fsapi.DriveID, error) {
-	return within(ctx, p.m.n.Clock, OpenTimeout, func() (fsapi.DriveID, error) {
+func (s *Sharing) driveAt(ctx context.Context, rec meta.DriveRecord) (fsapi.DriveID, error) {
+	return within(ctx, s.m.n.Clock, OpenTimeout, func() (fsapi.DriveID, error) {
 		switch rec.Kind {
 		case KindNode:
-			return p.offeredAt(rec.Where), nil
+			return s.offeredAt(rec.Where), nil
 		case KindDir:
-			id, err := dir.ReadIdentity(p.m.n.FS, rec.Where)
+			id, err := dir.ReadIdentity(s.m.n.FS, rec.Where)
 			return id.ID, err
 		}
-		store, err := p.m.bucket(ctx, &rec)
+		store, err := s.m.bucket(ctx, &rec)
 		if err != nil {
 			return 0, err
 		}

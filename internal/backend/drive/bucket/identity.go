@@ -77,6 +77,9 @@ func parseIdentity(read ditto.State, s object.Store) (Identity, error) {
 	return Identity{}, fsapi.Wrap(fsapi.KindOf(read.Err), read.Err, "read drive identity")
 }
 
+// groupsPrefix holds the drives of further metadata groups, which may be added before the one around them.
+const groupsPrefix = ".strake/groups/"
+
 // Init creates a drive in s by writing its identity. It returns fsapi.Exist if s already holds a drive, and
 // fsapi.NotEmpty if it holds other objects.
 func Init(ctx context.Context, s object.Store, id Identity) error {
@@ -92,7 +95,7 @@ func Init(ctx context.Context, s object.Store, id Identity) error {
 	}
 	found := ""
 	err := s.List(ctx, "", "", func(o object.Object) error {
-		if strings.HasPrefix(o.Key, object.ProbePrefix) { // left by an attempt that failed
+		if strings.HasPrefix(o.Key, object.ProbePrefix) || strings.HasPrefix(o.Key, groupsPrefix) { // a failed attempt leaves the first
 			return nil
 		}
 		found = o.Key
