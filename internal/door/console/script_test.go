@@ -17,8 +17,13 @@ func TestRequestsOfPages(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	refusal, err := embedded.ReadFile("pages/refusal.js")
+	if err != nil {
+		t.Fatal(err)
+	}
 	dir := t.TempDir()
-	for name, text := range map[string]string{"api.mjs": string(script), "package.json": `{"type": "module"}`, "ask.js": "export let ask // it needs a browser", "test.mjs": `
+	for name, text := range map[string]string{"api.mjs": string(script), "refusal.js": string(refusal),
+		"package.json": `{"type": "module"}`, "ask.js": "export let ask // it needs a browser", "test.mjs": `
 import assert from 'node:assert'
 import { get } from './api.mjs'
 delete URLSearchParams.prototype.size
