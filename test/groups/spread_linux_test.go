@@ -167,6 +167,7 @@ func (c *cluster) readsAlone(n *node, bucket string, put func(bucket, key string
 		c.ok(put(bucket, fmt.Sprint("read/", i), nil))
 	}
 	harness.Eventually(c, n.name+" reads alone", func() error {
+		c.web.CloseIdleConnections() // one that the node accepted while it restarted as a learner leads to the leader for good
 		size++
 		data := bytes.Repeat([]byte{byte(size)}, size)
 		c.ok(put(bucket, "read/last", data))
