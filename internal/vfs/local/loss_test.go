@@ -3,6 +3,7 @@ package local_test
 import (
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/strakefs/strake/internal/core/clock/clocktest"
@@ -91,37 +92,40 @@ func TestLateReplayEndsALoss(t *testing.T) {
 
 // The record outlives its server, until the bytes that repair the file are stored.
 func TestLossSurvivesCrashes(t *testing.T) {
-	r := newRig(t, rigOptions{options: idle})
-	r.ok(r.create("good").Close())
-	ino, _ := r.loseTail()
-	crashAndOpen := func() vfs.File {
-		old := r.fs
-		t.Cleanup(func() { _ = old.Close(r.ctx) })
-		r.open(idle)
-		f, err := r.fs.Open(r.ctx, fsapi.Root, ino, rw)
-		r.ok(err)
-		t.Cleanup(func() { _ = f.Close() })
-		return f
-	}
-	rename := func() error { return r.fs.Rename(r.ctx, fsapi.Root, fsapi.RootIno, "new", fsapi.RootIno, "good", 0) }
-	r.fails(fsapi.Lost, crashAndOpen().Sync(r.ctx, false))
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, rigOptions{options: idle})
+		r.ok(r.create("good").Close())
+		ino, _ := r.loseTail()
+		crashAndOpen := func() vfs.File {
+			old := r.fs
+			t.Cleanup(func() { _ = old.Close(r.ctx) })
+			r.open(idle)
+			f, err := r.fs.Open(r.ctx, fsapi.Root, ino, rw)
+			r.ok(err)
+			t.Cleanup(func() { _ = f.Close() })
+			return f
+		}
+		rename := func() error { return r.fs.Rename(r.ctx, fsapi.Root, fsapi.RootIno, "new", fsapi.RootIno, "good", 0) }
+		r.fails(fsapi.Lost, crashAndOpen().Sync(r.ctx, false))
 
-	f := crashAndOpen()
-	r.ok(f.Sync(r.ctx, false)) // it has been reported
-	r.write(f, []byte("ta"), 4)
-	r.ok(f.Sync(r.ctx, false))
-	r.write(f, []byte("il"), 6) // the crash takes this
-	r.wantsLost()
+		f := crashAndOpen()
+		r.ok(f.Sync(r.ctx, false)) // it has been reported
+		r.write(f, []byte("ta"), 4)
+		r.ok(f.Sync(r.ctx, false))
+		r.write(f, []byte("il"), 6) // the crash takes this
+		synctest.Wait()             // the old server saves its record in the background, which a real crash would stop
+		r.wantsLost()
 
-	f = crashAndOpen()
-	r.wantsLost("/new")
-	r.fails(fsapi.Lost, rename())
-	r.write(f, []byte("il"), 6)
-	r.ok(f.Sync(r.ctx, false))
+		f = crashAndOpen()
+		r.wantsLost("/new")
+		r.fails(fsapi.Lost, rename())
+		r.write(f, []byte("il"), 6)
+		r.ok(f.Sync(r.ctx, false))
 
-	crashAndOpen()
-	r.wantsLost()
-	r.ok(rename())
+		crashAndOpen()
+		r.wantsLost()
+		r.ok(rename())
+	})
 }
 
 // The 9P door syncs and closes a file at once, and its client hears of no error.
