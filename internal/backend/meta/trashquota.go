@@ -38,13 +38,22 @@ func SkipRestoredQuotas(tx *Tx, dirs []fsapi.Ino) { tx.restoredQuotas = dirs }
 
 // checkRelinkQuota returns fsapi.Quota unless an inode without a name fits into dir.
 func checkRelinkQuota(tx *Tx, dir fsapi.Ino, in *Inode) error {
-	if len(tx.restoredQuotas) > 0 {
-		list, err := tx.quotaChain(dir)
-		i := slices.IndexFunc(list, func(q dirQuota) bool { return !slices.Contains(tx.restoredQuotas, q.dir) })
-		if err != nil || i < 0 {
-			return err
-		}
-		dir = list[i].dir
+	dir, err := aboveRestoredQuotas(tx, dir)
+	if err != nil {
+		return err
 	}
 	return tx.acct.checkEntryQuota(dir, in)
+}
+
+// aboveRestoredQuotas returns the directory whose quotas limit what is restored into dir.
+func aboveRestoredQuotas(tx *Tx, dir fsapi.Ino) (fsapi.Ino, error) {
+	if len(tx.restoredQuotas) == 0 {
+		return dir, nil
+	}
+	list, err := tx.quotaChain(dir)
+	i := slices.IndexFunc(list, func(q dirQuota) bool { return !slices.Contains(tx.restoredQuotas, q.dir) })
+	if i < 0 {
+		return fsapi.RootIno, err
+	}
+	return list[i].dir, err
 }

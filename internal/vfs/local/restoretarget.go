@@ -19,6 +19,8 @@ type restoreTarget struct {
 	fs    *FS
 	c     *fsapi.Cred
 	entry *TrashEntry
+
+	quotas []fsapi.Ino // the parents that resolve has restored with a quota, which does not limit this restore
 }
 
 // resolve returns the directory, name and full path of the destination to; "" means the entry's original path.
@@ -85,7 +87,10 @@ func (t *restoreTarget) restoreParent(ctx context.Context, ino fsapi.Ino, depth 
 	current, err := fs.Lookup(ctx, t.c, parent, d.Name)
 	switch {
 	case fsapi.KindOf(err) == fsapi.NotExist:
-		return ino, fs.relinkEntry(ctx, t.c, d, parent, d.Name, relinkOptions{})
+		if d.Quota != (meta.Quota{}) {
+			t.quotas = append(t.quotas, ino)
+		}
+		return ino, fs.relinkEntry(ctx, t.c, d, parent, d.Name, relinkOptions{restoredQuotas: t.quotas})
 	case err != nil:
 		return 0, err
 	case current.Type != fsapi.TypeDirectory:

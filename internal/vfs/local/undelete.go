@@ -352,10 +352,11 @@ func (tr *trashRestorer) restoreEntry(ctx context.Context, fs *FS, c *fsapi.Cred
 		return Undeleted{}, nil, err
 	}
 	if e.Attr.Type != fsapi.TypeDirectory {
-		return Undeleted{Path: at, Entries: 1}, nil, fs.relinkEntry(ctx, c, e, dir, name, relinkOptions{})
+		return Undeleted{Path: at, Entries: 1}, nil, fs.relinkEntry(ctx, c, e, dir, name, relinkOptions{restoredQuotas: target.quotas})
 	}
 	p := &undeletePlan{
 		Top: e.Ino, Until: e.Deleted.UnixNano(), Dir: dir, Name: []byte(name), From: []byte(cleanPath(e.Path)), Path: []byte(at), Door: c.Door.Name,
+		Quotas: target.quotas,
 	}
 	r, err := tr.startPlan(ctx, fs, p, q)
 	return r, p, err
@@ -439,7 +440,7 @@ func (fs *FS) isTrashed(ino fsapi.Ino) (bool, error) {
 }
 
 // findDeletionStart sets p.Since to the first removal of the deletion or, with q.IncludeEarlier, to the first below p.Top. It
-// also sets p.Quotas.
+// also adds to p.Quotas.
 func (tr *trashRestorer) findDeletionStart(ctx context.Context, fs *FS, p *undeletePlan, q *Undelete) error {
 	last := int64(0)
 	if p.Dir != 0 {
@@ -518,7 +519,7 @@ func (tr *trashRestorer) runPlan(fs *FS, p *undeletePlan) error {
 		if trashed {
 			top, err := fs.TrashEntry(fs.ctx, p.Top)
 			if err == nil {
-				err = fs.relinkEntry(fs.ctx, p.cred(), top, p.Dir, string(p.Name), relinkOptions{})
+				err = fs.relinkEntry(fs.ctx, p.cred(), top, p.Dir, string(p.Name), relinkOptions{restoredQuotas: p.Quotas})
 			}
 			if err != nil {
 				return err

@@ -25,6 +25,8 @@ func TestUndeleteRestoresQuotas(t *testing.T) {
 		"elsewhere":        {path: "/d/claim", to: "/moved", claim: "moved", files: 2},
 		"a live directory": {path: "/d", claim: "d/claim", files: 2},
 		"one file":         {path: "/d/claim/data/a", claim: "d/claim", files: 1},
+		"a subdirectory":   {path: "/d/claim/data/sub", claim: "d/claim", files: 2},
+		"a large file":     {path: "/d/claim/data/sub/large", claim: "d/claim", files: 2},
 		"after a crash":    {path: "/d/claim", claim: "d/claim", files: 2, cutOnce: true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -34,12 +36,13 @@ func TestUndeleteRestoresQuotas(t *testing.T) {
 			}
 			e := &cutEngine{Engine: base}
 			r := newRig(t, rigOptions{engine: e, options: idle, policy: withTrash})
-			for _, dir := range []string{"d", "d/claim", "d/claim/data"} {
+			for _, dir := range []string{"d", "d/claim", "d/claim/data", "d/claim/data/sub"} {
 				r.mkdir(dir)
 			}
 			r.setxattr("d/claim", "user.large", string(bytes.Repeat([]byte("x"), 4000))) // it counts towards the directory's own quota
 			r.put("d/claim/data/a", noise(1, size))
 			r.put("d/claim/data/b", noise(2, size))
+			r.put("d/claim/data/sub/large", noise(4, 2*size))
 			r.ok(r.fs.Syncfs(r.ctx))
 			r.ok(r.fs.SetQuota(r.ctx, fsapi.Root, r.path("d/claim").Ino, outer))
 			r.ok(r.fs.SetQuota(r.ctx, fsapi.Root, r.path("d/claim/data").Ino, inner)) // less than it holds
@@ -62,7 +65,7 @@ func TestUndeleteRestoresQuotas(t *testing.T) {
 					t.Errorf("%s has the quota %+v and uses %+v, %v; want %+v and %d files", path, got, used, err, want, c.files)
 				}
 			}
-			f, err := r.fs.Open(r.ctx, fsapi.Root, r.path(c.claim+"/data/a").Ino, vfs.OpenWrite)
+			_, f, err := r.fs.Create(r.ctx, fsapi.Root, r.path(c.claim+"/data").Ino, "new", vfs.NewNode{Mode: 0o644}, rw)
 			r.ok(err)
 			if _, err := f.WriteAt(r.ctx, noise(3, size), size); !errors.Is(err, fsapi.Quota) {
 				t.Errorf("a write beyond the quota: %v", err)

@@ -39,7 +39,10 @@ func (tr *trashRestorer) checkRoom(ctx context.Context, fs *FS, p *undeletePlan)
 	if err != nil {
 		return err
 	}
-	return fs.view(ctx, func(tx *meta.Tx) error { return meta.CheckRoom(tx, dir, r.total, r.byOwner) })
+	return fs.view(ctx, func(tx *meta.Tx) error {
+		meta.SkipRestoredQuotas(tx, p.Quotas)
+		return meta.CheckRoom(tx, dir, r.total, r.byOwner)
+	})
 }
 
 // returning is what a plan would have restored so far.
