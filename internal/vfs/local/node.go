@@ -80,8 +80,9 @@ type node struct {
 	// changes under io and ns.
 	versionSeq atomic.Uint64
 	midSave    atomic.Bool // a mount has begun a save, and preserved the previous one (see versionsave.go)
-	// regrowTo is the size up to which a save that began with a truncation ignores quotas. Kept versions may have taken
-	// the space of the old content, and a save must not fail halfway for that.
+	// regrowTo is the size up to which a save that began with a truncation may fill twice each quota. Kept versions may
+	// have taken the space of the old content, and a save must not fail halfway for that. It ends with a change of
+	// directory or owner, and after regrowPause.
 	regrowTo atomic.Int64
 
 	claims     atomic.Pointer[claimState] // nil: no client of NFSv4 has used the file; set once, under mu
@@ -168,6 +169,9 @@ func (n *node) mergeCommittedLocked(in *meta.Inode, seq kv.Seq, changed bool) {
 	}
 	if in.Parent != n.in.Parent { // also when the primary hard link was removed
 		n.quota, n.prevParent = nil, n.in.Parent
+	}
+	if in.Parent != n.in.Parent || in.Uid != n.in.Uid || in.Gid != n.in.Gid {
+		n.regrowTo.Store(0)
 	}
 	newer := n.in.Attr
 	n.setCommittedLocked(in)

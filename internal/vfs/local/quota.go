@@ -131,19 +131,27 @@ func (adm *admission) admitWrite(ctx context.Context, n *node, off, length int64
 	if err := adm.space.reserve(ctx, adm, n, length); err != nil {
 		return err
 	}
-	if regrows(n, off, length) {
-		return nil
-	}
 	return adm.chargeQuotas(ctx, n, off, length, false)
 }
 
+// regrowPause is how long a file may stay unchanged before node.regrowTo ends. A mount does not say when a save is over.
+const regrowPause = time.Hour
+
 // regrows reports whether a write stays within node.regrowTo.
-func regrows(n *node, off, length int64) bool {
+func regrows(n *node, off, length int64, now func() time.Time) bool {
 	limit := n.regrowTo.Load()
-	if limit > 0 && off == appendOffset {
-		off = n.attr().Size
+	if limit == 0 {
+		return false
 	}
-	return limit > 0 && off <= limit-length
+	a := n.attr()
+	if now().Sub(a.Ctime) >= regrowPause {
+		n.regrowTo.CompareAndSwap(limit, 0)
+		return false
+	}
+	if off == appendOffset {
+		off = a.Size
+	}
+	return off <= limit-length
 }
 
 // chargeQuotas is the part of admitWrite that concerns quotas. A charge for bytes that are never written takes nothing
@@ -189,16 +197,20 @@ func (adm *admission) chargeQuota(ctx context.Context, r *quotaLimit, n *node, o
 	if err := adm.spareReservation(ctx, r, length); err != nil {
 		return err
 	}
+	var stretch int64 // as in meta.StretchQuotas
+	if regrows(n, off, length, adm.now) {
+		stretch = r.limit
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	granted := adm.grantedBytes(r)
 	r.headroom, r.granted = r.headroom-(granted-r.granted), granted
-	for measured := false; r.headroom < length; measured = true {
+	for measured := false; r.headroom < length-stretch; measured = true {
 		grow, err := adm.unallocatedBytes(ctx, n, off, length)
 		if err != nil || grow == 0 {
 			return err
 		}
-		if grow <= r.headroom {
+		if grow-stretch <= r.headroom {
 			length = grow
 			break
 		}

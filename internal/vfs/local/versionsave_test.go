@@ -193,3 +193,44 @@ func TestVersionOfAFragmentedFile(t *testing.T) {
 	r.holdsText("/b/"+vfs.VersionsName+"/f/"+r.oldVersions()[1], string(want)) // after the delete marker
 	r.check()
 }
+
+// A save may take back the space of the content that it replaces, but that is no way around a quota.
+func TestEmptiedFileRegrowsOnlyWithinLimits(t *testing.T) {
+	data := noise(1, quotaPiece)
+	for name, c := range map[string]struct {
+		meanwhile func(r *rig, dir fsapi.Ino)
+		fits      bool
+	}{
+		"at once":       {func(*rig, fsapi.Ino) {}, true},
+		"after a pause": {func(*rig, fsapi.Ino) { time.Sleep(10 * time.Minute) }, true},
+		"a day later":   {func(*rig, fsapi.Ino) { time.Sleep(24 * time.Hour) }, false},
+		"under another quota": {func(r *rig, dir fsapi.Ino) {
+			other := r.quotaDir(fsapi.RootIno, "other", local.Quota{Bytes: quotaPiece - 1})
+			r.ok(r.fs.Rename(r.ctx, byMount, dir, "f", other, "f", 0))
+		}, false},
+		"beyond twice the quota": {func(r *rig, dir fsapi.Ino) {
+			r.ok(r.fs.SetQuota(r.ctx, fsapi.Root, dir, local.Quota{Bytes: quotaPiece - 1}))
+		}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t, rigOptions{})
+				dir := r.bucket("Enabled", local.Quota{Bytes: quotaBytes})
+				ino := r.save(dir, data)
+				r.show()
+				_, err := r.fs.Setattr(r.ctx, byMount, ino, vfs.SetAttr{Size: new(int64)})
+				r.ok(err)
+				f, err := r.fs.Open(r.ctx, byMount, ino, rw)
+				r.ok(err)
+				defer f.Close()
+				c.meanwhile(r, dir)
+				if _, err = f.WriteAt(r.ctx, data, 0); c.fits {
+					r.ok(err)
+				} else {
+					r.fails(fsapi.Quota, err)
+				}
+				r.check()
+			})
+		})
+	}
+}
