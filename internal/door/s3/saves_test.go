@@ -556,3 +556,25 @@ func TestFolderIsDeletedDuringAConditionalPut(t *testing.T) {
 		}
 	}
 }
+
+// Marking a save recalls delegations, and a holder that is gone would keep the request waiting for its whole lease.
+func TestListingOutlastsASaveThatCannotBeMarked(t *testing.T) {
+	t.Parallel()
+	r := newVolumeRig(t)
+	must(t, r.mount.write("k", "saved", 0))
+	holder, err := r.local.Enroll(t.Context(), vfs.Enrollment{Client: 1, Grace: time.Hour, Evict: func() {}, OnConflict: func(fsapi.Ino) {}})
+	must(t, err)
+	must(t, holder.Claim(t.Context(), r.mount.ino("k"), vfs.Claim{Delegation: vfs.LockRead}, false))
+	var requests sync.WaitGroup
+	requests.Go(func() {
+		if out, err := r.ListObjectVersions(t.Context(), &s3.ListObjectVersionsInput{Bucket: box()}); err != nil || len(out.Versions) != 1 {
+			t.Errorf("the listing is %+v, %v", out, err)
+		}
+	})
+	requests.Go(func() {
+		if out, err := r.HeadObject(t.Context(), &s3.HeadObjectInput{Bucket: box(), Key: aws.String("k")}); err != nil || out.VersionId != nil {
+			t.Errorf("HEAD returns %+v, %v; want no id, since that might not be kept", out, err)
+		}
+	})
+	requests.Wait()
+}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
@@ -17,6 +18,8 @@ import (
 const (
 	showsPerBatch = 250
 	maxShowTries  = 3 // a file that keeps changing is being written
+	// maxShowWait keeps a read from waiting long for a write: for the drives, or for the holder of a delegation.
+	maxShowWait = 3 * time.Second
 )
 
 // IsUnshownSave reports whether o needs Show before its id is given out, in a bucket with versioning. enabled is false
@@ -31,6 +34,11 @@ func (o *Object) IsUnshownSave(enabled bool) bool {
 // Show marks current versions as shown. It reports false if one of them is not certain to be kept, as when it has
 // changed since its lookup.
 func (b *Bucket) Show(ctx context.Context, list ...*Object) bool {
+	if len(list) == 0 {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, maxShowWait)
+	defer cancel()
 	kept := true
 	for part := range slices.Chunk(list, showsPerBatch) {
 		err := b.markShown(ctx, part...)
