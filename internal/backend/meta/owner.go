@@ -180,17 +180,12 @@ func (a *accountant) checkOwnerQuota(o fsapi.Owner, limitKind, usedKind byte, mo
 	case err != nil:
 		return err
 	case exceeds && usedKind == ledgerOwnerBytes:
-		return ErrOwnerQuota(o, used, limit, "bytes")
+		return ErrOwnerQuota(o, used, more, limit)
 	case exceeds:
-		return ErrOwnerQuota(o, used, limit, "inodes")
+		return fsapi.Errorf(fsapi.Quota, "%s may hold %d files and folders, and holds %d: delete some, or have an administrator raise its quota",
+			o, limit, used)
 	case usedKind == ledgerOwnerBytes:
 		a.grants.forOwner(a.vol, o).Add(more)
 	}
 	return nil
-}
-
-// ErrOwnerQuota returns the fsapi.Quota error of a user or group. unit is "bytes" or "inodes".
-func ErrOwnerQuota(o fsapi.Owner, used, limit int64, unit string) error {
-	return fsapi.Errorf(fsapi.Quota, "%s owns %d of %d %s in this volume: delete something, or raise the quota with 'strake quota set --%s %d --%s MORE'",
-		o, used, limit, unit, o.Kind(), o.ID, unit)
 }

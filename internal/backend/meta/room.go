@@ -30,6 +30,15 @@ func ErrQuotaBytes(dir fsapi.Ino, used, more, limit int64) error {
 	if dir <= fsapi.RootIno { // only this quota counts the trash
 		where, advice = "the volume", "delete something and empty the trash"
 	}
+	return errBytesDoNotFit(where, advice, used, more, limit)
+}
+
+// ErrOwnerQuota is ErrQuotaBytes for the quota of a user or group.
+func ErrOwnerQuota(o fsapi.Owner, used, more, limit int64) error {
+	return errBytesDoNotFit(o.String(), "delete something", used, more, limit)
+}
+
+func errBytesDoNotFit(where, advice string, used, more, limit int64) error {
 	size := func(n int64) string { return units.Size(n).Short() }
 	if more > limit {
 		return fsapi.Errorf(fsapi.Quota, "%s may hold %s in all, so %s do not fit: have an administrator raise its quota",

@@ -38,19 +38,20 @@ func (r *rig) createOwned(dir fsapi.Ino, name string) vfs.File {
 }
 
 func TestQuotaAdvisesDeletingOnlyIfThatHelps(t *testing.T) {
-	r := newRig(t, rigOptions{options: idle})
-	f := r.createOwned(r.quotaDir(fsapi.RootIno, "d", local.Quota{Bytes: quotaBytes}), "f")
-	r.write(f, noise(1, quotaPiece), 0)
-	for length, want := range map[int64]string{
-		quotaPiece:     "holds 585.9 KiB of 1.0 MiB, and 585.9 KiB more do not fit: delete something, or have an administrator raise its quota",
-		2 * quotaBytes: "may hold 1.0 MiB in all, so 2.0 MiB do not fit: have an administrator raise its quota",
-	} {
-		err := f.Allocate(r.ctx, vfs.AllocCheckQuota, quotaBytes, length)
-		r.fails(fsapi.Quota, err)
-		if !strings.HasSuffix(err.Error(), want) {
-			t.Errorf("for %d bytes it says %v", length, err)
+	eachQuota(t, func(r *rig, dir fsapi.Ino) {
+		f := r.createOwned(dir, "f")
+		r.write(f, noise(1, quotaPiece), 0)
+		for length, want := range map[int64]string{
+			quotaPiece:     "holds 585.9 KiB of 1.0 MiB, and 585.9 KiB more do not fit: delete something, or have an administrator raise its quota",
+			2 * quotaBytes: "may hold 1.0 MiB in all, so 2.0 MiB do not fit: have an administrator raise its quota",
+		} {
+			err := f.Allocate(r.ctx, vfs.AllocCheckQuota, quotaBytes, length)
+			r.fails(fsapi.Quota, err)
+			if !strings.HasSuffix(err.Error(), want) {
+				r.Errorf("for %d bytes it says %v", length, err)
+			}
 		}
-	}
+	})
 }
 
 func TestQuotaRefusesAtOnce(t *testing.T) {

@@ -215,7 +215,7 @@ func (adm *admission) chargeQuota(ctx context.Context, r *quotaLimit, n *node, o
 			break
 		}
 		if measured && r.owner != nil {
-			return meta.ErrOwnerQuota(*r.owner, r.limit-r.headroom, r.limit, "bytes")
+			return meta.ErrOwnerQuota(*r.owner, r.limit-r.headroom, grow, r.limit)
 		}
 		if measured {
 			if ok, err := adm.purgeTrashFor(ctx, r, grow, dryRun); err != nil || ok && dryRun {
