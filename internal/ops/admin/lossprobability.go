@@ -12,6 +12,7 @@ import (
 	"github.com/strakefs/strake/internal/cluster/group"
 	"github.com/strakefs/strake/internal/cluster/route"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/price"
 	"github.com/strakefs/strake/internal/core/telemetry"
 	"github.com/strakefs/strake/internal/store/drives"
@@ -64,19 +65,56 @@ func (h *Risks) Chance(ctx context.Context, v *api.Survival, groups map[uint32]*
 		}
 		missing = missing || g.Redundancy.Critical.Segments+g.Redundancy.Degraded.Segments > 0
 	}
+	today, afterEviction := h.verdictRisks(ctx, v, &req)
+	if len(afterEviction) > 0 {
+		layouts = withEvictableCopy(layouts, stayingDrives(h.drives))
+	}
 	risks, err := h.layoutRisks(ctx, layouts, v, req)
 	if err != nil {
 		return api.Chance{Odds: unknown, Why: err.Error()}
 	}
-	loss, counted := durability.Combine(append(h.verdictRisks(ctx, v, &req), risks...))
+	today = append(today, risks...)
+	loss, counted := durability.Combine(today)
 	out := api.Chance{Loss: &loss, Odds: durability.Odds(loss), Why: "None of the modelled failures can lose data."}
+	restsOnBucket := false
 	if len(counted) > 0 {
 		out.Why = "The largest risk is " + counted[0].Text + "." + h.bucketAssumption(counted[0], &req)
 		if missing { // the rounded odds may hide it
 			out.Why += " Some copies are missing now, and are not counted."
 		}
+		restsOnBucket = len(counted[0].Events) == 1 && counted[0].Events[0].Cause == durability.AccountLoss
 	} else if len(layouts) == 0 {
-		out = api.Chance{Odds: unknown, Why: "Too little is stored yet."}
+		return api.Chance{Odds: unknown, Why: "Too little is stored yet."}
+	}
+	if later, _ := durability.Combine(append(today, afterEviction...)); len(afterEviction) > 0 && durability.Odds(later) != out.Odds {
+		out.Why += " After " + afterEviction[0].Text + ", the chance will be " + durability.Odds(later) +
+			", because some files will be only in the bucket."
+		if assumed := h.bucketAssumption(afterEviction[0], &req); !strings.Contains(out.Why, assumed) {
+			out.Why += assumed
+		}
+		restsOnBucket = true
+	}
+	if i := slices.IndexFunc(v.Weaknesses, func(w api.Weakness) bool { return w.Bucket }); i >= 0 && restsOnBucket {
+		out.Why += " " + v.Weaknesses[i].Remedy
+	}
+	return out
+}
+
+// withEvictableCopy adds one replica, on the next hotter tier, to the data whose only permanent copy is in a bucket. Layouts
+// leave out evictable copies, so the caller must know that none of that data has lost its last one yet.
+func withEvictableCopy(layouts map[redundancy.Layout]int64, staying tierDrives) map[redundancy.Layout]int64 {
+	out := map[redundancy.Layout]int64{}
+	for l, bytes := range layouts {
+		if c := l.Copies(); len(c) == 1 && c[0].Replicas == 1 &&
+			!slices.ContainsFunc(staying.on(c[0].Tier), func(e drives.Entry) bool { return e.Kind != drives.KindBucket }) {
+			for i, tier := range slices.Backward(fsapi.Tiers()[:fsapi.TierRank(c[0].Tier)]) {
+				if len(staying.on(tier)) > 0 {
+					l[i].K = 1
+					break
+				}
+			}
+		}
+		out[l] += bytes
 	}
 	return out
 }
@@ -203,7 +241,9 @@ func (h *Risks) layoutRisks(
 
 // verdictRisks returns the single failures that status does not report as survivable (D16). They cover the risks
 // that the model cannot see: the metadata, the recovery kit, pending copies and failed drills.
-func (h *Risks) verdictRisks(ctx context.Context, v *api.Survival, req *api.DurabilityReq) (risks []durability.Risk) {
+//
+// afterEviction has the failures that lose nothing until a drive fills up. Their Text is that condition.
+func (h *Risks) verdictRisks(ctx context.Context, v *api.Survival, req *api.DurabilityReq) (today, afterEviction []durability.Risk) {
 	for i := range v.Failures {
 		f := &v.Failures[i]
 		if f.Verdict == nil || f.Verdict.Outcome == api.OutcomeSafe {
@@ -221,13 +261,13 @@ func (h *Risks) verdictRisks(ctx context.Context, v *api.Survival, req *api.Dura
 			}
 			p *= min(max(h.pendingAge().Value, durability.Years(24*time.Hour)), 1) // assume that it stays pending as long again, at least a day
 		}
-		text := what + ": " + f.Verdict.Answer
-		if until := f.Verdict.SafeUntil; until != "" {
-			text = what + " after " + until
+		if until := f.Verdict.SafeUntil; until != "" && f.Survives {
+			afterEviction = append(afterEviction, durability.SingleRisk(event, p, until))
+		} else {
+			today = append(today, durability.SingleRisk(event, p, what+": "+f.Verdict.Answer))
 		}
-		risks = append(risks, durability.SingleRisk(event, p, text))
 	}
-	return risks
+	return today, afterEviction
 }
 
 // eventOf converts a failure to an event of the durability model, with its annual probability and a description.

@@ -36,7 +36,7 @@ export default async function open(main, _, signal) {
     ])
     const repair = jobs.jobs.find(j => j.state === 'running' && repairs.includes(j.kind))
     put(head, headline(s, open.notices, repair && progress(repair)))
-    put(cards, verdictCards(s), chance && card('Chance of loss within a year', chance.odds, chance.why))
+    put(cards, verdictCards(s), chance && card('Chance of loss within a year', chance.odds, withCommands(chance.why)))
     put(urgent, problems(s))
     put(needs, risks(s), surplusCard(s), quarantineCard(s), reminders(s), kitCard(s))
     put(
