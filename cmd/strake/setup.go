@@ -223,7 +223,7 @@ func (s *setupSteps) folder(path string, nas bool) (err error) {
 	}
 	d, err := client.Invoke(s.g.ctx, s.g.client(), apiv1.SetupFolder, api.SetupFolder{Path: path, NAS: nas})
 	if err == nil {
-		s.printLine("Drive %s is at %s, with %s free.%s", d.Name, d.Location, size(d.AvailBytes), noteText(d.Note))
+		s.printLine("Drive %s is at %s, with %s free beyond its reserve.%s", d.Name, d.Location, size(d.AvailBytes), noteText(d.Note))
 	}
 	return err
 }

@@ -129,12 +129,14 @@ function inUse(list) {
             h('b', d.name),
             ' ',
             h('code', d.where),
-            d.avail > 0 && h('small', ` ${bytes(d.avail)} free`),
+            d.avail > 0 && h('small', ` room for ${bytes(d.avail)}`),
             d.system && h('small.warn', ' on the system disk'),
             d.state !== 'online' && h('small', ' · ' + d.state),
           ),
         ),
       ),
+      list.some(d => d.kind !== 'bucket') &&
+        h('small', 'The room is less than the free space, because Strake leaves a reserve free on each drive.'),
     )
   )
 }
