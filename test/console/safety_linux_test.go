@@ -33,17 +33,36 @@ func TestSafetyOfThreeTiers(t *testing.T) {
 	photo := filepath.Join(r.dir, "photo")
 	r.must(os.WriteFile(photo, bytes.Repeat([]byte("pixel"), 1<<18), 0o600))
 	r.run("put", photo, "/")
+	kit := filepath.Join(r.dir, "kit.txt")
+	r.run("kit", "-o", kit)
+	r.run("kit", "saved", strings.Fields(string(r.read(kit)))[3])
 	r.run("flush", "--copies")
 	r.run("debug", "quiesce")
 
 	r.do(chromedp.Navigate(r.url+"/#safety"), chromedp.WaitVisible("#token"), chromedp.SendKeys("#token", r.token+"\n"))
 	r.until(`document.querySelector('[data-failure=bucket] .good')?.textContent === 'nothing is lost until drive nas fills up'`)
 	r.lacks("What one failure would lose", "Needs attention", "copies=", "evictable", "--tier", "[[price]]")
+	// Today's chance leads, and the later one comes with its cause and a way out.
+	r.until(`/Chance of loss within a year\s+1 in 980\s+The largest risk is a fire/i.test(document.body.innerText)`)
+	r.see("After drive nas fills up, the chance will be 1 in 63")
+	r.see("Strake does not know the provider of drive cloud")
+	r.see("To keep every file in a second place")
 	r.shot("safety-tiers")
 	if out := r.run("status", "--verbose"); !strings.Contains(out, "if the bucket is lost: nothing is lost until drive nas fills up") ||
 		!strings.Contains(out, "if a disk fails: ") || strings.Contains(out, "if a drive fails") {
 		t.Errorf("status does not tell the bucket from the disks:\n%s", out)
 	}
+
+	// A full bucket is the limit, whatever is left on the disk.
+	r.run("drive", "set", "disk", "--reserve", "8180MiB")
+	r.run("drive", "set", "cloud", "--quota", "2MiB")
+	r.see("Drive cloud has a quota of 2")
+	if out := r.run("status"); !strings.Contains(out, "Raise the quota with 'strake drive set cloud") || strings.Contains(out, "--reserve") {
+		t.Errorf("the advice does not make room in the bucket:\n%s", out)
+	}
+	r.run("drive", "set", "disk", "--reserve", "1GiB")
+	r.run("drive", "set", "cloud", "--quota", "0")
+	r.lacks("Needs attention")
 
 	r.must(os.Rename(nas+"/s", nas+"/away"))
 	r.see("Drive nas is unreachable")

@@ -619,7 +619,7 @@ func TestFullTierGivesPointUp(t *testing.T) {
 	r.gc(false) // abandons the round
 	r.advance()
 	r.gc(false)
-	if p := r.advance(); !p.GaveUp || !p.At.IsZero() {
+	if p := r.advance(); !p.GaveUp || p.FullTier != p.Tier || !p.At.IsZero() {
 		t.Fatalf("the old version keeps the new one out, and the point is %+v", p)
 	}
 	r.gc(false)

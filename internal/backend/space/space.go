@@ -168,7 +168,8 @@ type Drive struct {
 	Name        string
 	Total, Used int64
 	Reserve     int64
-	Default     bool // Reserve is the default, not a configured value
+	Default     bool  // Reserve is the default, not a configured value
+	Quota       int64 // of a bucket, which has no other limit
 }
 
 // ReserveAdvice returns a sentence that explains a reserve of a quarter of the disk or more, and the quoted

@@ -2,6 +2,7 @@ package health
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
@@ -28,6 +29,12 @@ const (
 func pointProblems(list []upkeep.PointStatus) (out []problem.Problem) {
 	for _, p := range list {
 		switch {
+		case p.GaveUp && p.FullTier != p.Tier:
+			if !slices.ContainsFunc(list, func(o upkeep.PointStatus) bool { return o.Tier == p.FullTier && o.GaveUp }) { // one cause, one problem
+				out = append(out, problem.New(kindBehind, problem.Warning, p.Tier,
+					"tier %s has no complete state since tier %s was full: until it has the newest data, files that have changed cannot be recovered from it",
+					p.Tier, p.FullTier).WithAdvice("'strake pending' shows what it lacks."))
+			}
 		case p.GaveUp:
 			out = append(out, problem.New(kindBehind, problem.Warning, p.Tier,
 				"tier %s was full, and has given up its last complete state: until it has the newest data, files that have changed cannot be recovered from it", p.Tier).

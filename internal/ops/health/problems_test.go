@@ -20,6 +20,19 @@ func TestUnreachableDriveIsNotAlsoBehind(t *testing.T) {
 	}
 }
 
+// A NAS gives its point up with the full bucket behind it, and is not full itself.
+func TestOnlyTheFullTierIsCalledFull(t *testing.T) {
+	warm := upkeep.PointStatus{Tier: "warm", GaveUp: true, FullTier: "cold"}
+	for want, cold := range map[string]upkeep.PointStatus{
+		"tier cold was full, and has given up":                     {Tier: "cold", GaveUp: true, FullTier: "cold"},
+		"tier warm has no complete state since tier cold was full": {Tier: "cold"},
+	} {
+		if got := pointProblems([]upkeep.PointStatus{warm, cold}); len(got) != 1 || !strings.HasPrefix(got[0].Line, want) {
+			t.Errorf("%+v, want only %q", got, want)
+		}
+	}
+}
+
 // Work that waits for an unreachable drive is no problem of its own. Work that fails for another reason is.
 func TestOneOutageIsOneProblem(t *testing.T) {
 	cloud := api.Drive{Name: "cloud", Tier: "cold", Location: "s3://b", State: "online", Error: "no answer"}

@@ -81,15 +81,21 @@ func FullVolumes(ctx context.Context, ds *drives.Table, table *volumes.Table, u 
 			continue // the absent drives are reported, and deleting files would not help (D28)
 		}
 		what := freeSpaceAdvice(ctx, table, &r, failover)
-		var causes, commands []string
+		var causes, commands, raise []string
 		for _, d := range disks { // a file with two copies needs room on two of them
 			if cause, command := space.ReserveAdvice(d); cause != "" {
 				causes, commands = append(causes, " "+cause), append(commands, command)
+			} else if d.Quota > 0 {
+				causes = append(causes, fmt.Sprintf(" Drive %s has a quota of %s.", d.Name, units.FormatSize(d.Quota)))
+				raise = append(raise, shell.Inline("strake drive set %s --quota SIZE", d.Name))
 			}
 		}
 		todo := "Add a disk with 'strake drive add NAME PATH', or " + what
 		if len(commands) > 0 {
 			todo = "Lower the reserve with " + strings.Join(commands, " and ") + ". Or add a disk, or " + what
+		}
+		if len(raise) > 0 { // another disk would not help
+			todo = "Raise the quota with " + strings.Join(raise, " and ") + ", or " + what
 		}
 		todo += quarantineAdvice(ctx, u)
 		if len(r.copies) > 1 && !r.copies[0].Evictable {

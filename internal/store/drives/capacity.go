@@ -320,21 +320,37 @@ type Free struct {
 }
 
 // DisksFor returns the total size in bytes of the writable drives on the tiers of some copies.
-// disks are those among them that are low on space and have no quota, sorted by name.
+// disks are those among them that limit the space, sorted by name: they are low on space, and evict only if no other is low.
 func (t *Table) DisksFor(copies []policy.Copy) (total int64, disks []space.Drive) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	var recs []meta.DriveRecord
 	for id, rec := range t.recs {
 		r := t.capacities[id]
-		if r == nil || !r.known || !t.Wanted(rec).Writable() || !slices.ContainsFunc(copies, func(c policy.Copy) bool { return c.Tier == rec.Tier }) {
-			continue
+		if r != nil && r.known && t.Wanted(rec).Writable() && slices.ContainsFunc(copies, func(c policy.Copy) bool { return c.Tier == rec.Tier }) {
+			recs, total = append(recs, rec), total+min(r.cap.Total, UnknownCapacity-total)
 		}
-		total += min(r.cap.Total, UnknownCapacity-total)
-		if rec.Kind != KindBucket && rec.Quota == 0 && r.cap.Avail < drive.LowSpaceThreshold(t.n.Config.MemorySizes().Segment, r.cap.Total) {
-			disks = append(disks, space.Drive{
-				Name: rec.Name, Total: r.cap.Total, Used: r.cap.Used, Reserve: cmp.Or(rec.Reserve, dir.DefaultReserve), Default: rec.Reserve == 0,
-			})
+	}
+	var evicting []space.Drive
+	for _, rec := range recs {
+		c, segment := t.capacities[rec.ID].cap, t.n.Config.MemorySizes().Segment
+		d, low := space.Drive{Name: rec.Name, Total: c.Total, Used: c.Used}, drive.LowSpaceThreshold(segment, c.Total)
+		switch {
+		case rec.Kind == KindBucket:
+			d.Quota, low = rec.Quota, drive.LowSpaceThreshold(segment, total)
+		case rec.Quota == 0:
+			d.Reserve, d.Default = cmp.Or(rec.Reserve, dir.DefaultReserve), rec.Reserve == 0
 		}
+		switch {
+		case c.Avail >= low:
+		case slices.ContainsFunc(copies, func(c policy.Copy) bool { return c.Tier == rec.Tier && !c.Evictable }):
+			disks = append(disks, d)
+		default:
+			evicting = append(evicting, d)
+		}
+	}
+	if len(disks) == 0 {
+		disks = evicting
 	}
 	slices.SortFunc(disks, func(a, b space.Drive) int { return cmp.Compare(a.Name, b.Name) })
 	return total, disks

@@ -310,7 +310,7 @@ func (s *Space) trashProblems(v *Volume) []problem.Problem {
 	}
 	return []problem.Problem{problem.New("trash_gave_way", problem.Warning, v.Name(),
 		"space ran short, so the oldest files in the trash of volume %s were deleted early: %d so far", v.Name(), g.Count).
-		WithAdvice("Add a drive, or raise the volume's quota, to keep deleted files longer. For a folder that needs no trash, run 'strake policy set PATH trash=off'. With gc.trash_gives_way = false, writes fail instead.")}
+		WithAdvice("To keep deleted files longer, add a drive, or raise the quota of the volume or bucket. For a folder that needs no trash, run 'strake policy set PATH trash=off'. To refuse writes instead, set gc.trash_gives_way = false. This warning ends after a day.")}
 }
 
 // freeSnapshots deletes spare snapshots, in the order of splitSpare. It keeps those whose space would not help.

@@ -232,8 +232,10 @@ type PointStatus struct {
 	At time.Time
 	// Partial means that older files are still getting their copies there, so that At holds only for the others.
 	Partial bool
-	GaveUp  bool // At is zero because the tier was full
-	Stuck   bool // the point should have moved
+	GaveUp  bool // At is zero because FullTier was full
+	// FullTier is Tier, or a colder one that its point relied on. It is valid only with GaveUp.
+	FullTier string
+	Stuck    bool // the point should have moved
 }
 
 // A point is stuck if nothing was copied for stuckAfter, or if it is older than staleAfter although copies are made.
@@ -257,7 +259,7 @@ func (a *PointAdvancer) Status(ctx context.Context) (list []PointStatus, err err
 		if len(t.points) == 0 && t.round == nil && !t.gaveUp {
 			continue
 		}
-		st := PointStatus{Tier: tier, GaveUp: t.gaveUp, Partial: len(rechecks) > 0 || t.round != nil && t.round.backfills}
+		st := PointStatus{Tier: tier, GaveUp: t.gaveUp, FullTier: t.fullTier, Partial: len(rechecks) > 0 || t.round != nil && t.round.backfills}
 		if len(t.points) > 0 && t.points[0].confirmed() {
 			st.At, st.Partial = t.points[0].Time, st.Partial || t.points[0].Partial
 		}

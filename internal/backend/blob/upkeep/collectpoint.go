@@ -124,7 +124,9 @@ func (gc *collector) releaseFromPoints(ctx context.Context, due []fsapi.Segment,
 			}
 			gc.o.Log.Warn("a tier is full, and gives up its last complete state to make room for the next", "tier", full)
 			err := gc.points.forget(ctx, tier, t)
-			t.gaveUp = err == nil
+			if err == nil {
+				t.gaveUp, t.fullTier = true, full
+			}
 			return err
 		}
 		return nil

@@ -29,6 +29,7 @@ type tierPoints struct {
 	writes   uint64    // meta.Trackers.FileWrites
 	progress time.Time // when a round last began after none, or got further
 	gaveUp   bool      // for space, and there has been no point since
+	fullTier string    // with gaveUp, the tier that needed the space
 }
 
 // point is a recorded meta.CompletePoint.
