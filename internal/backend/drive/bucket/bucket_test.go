@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -215,7 +216,8 @@ func TestQuota(t *testing.T) {
 	b := mem.New(mem.Options{})
 	d := made(t, bucket.Options{Store: store(t, b), Quota: 1000})
 	must(t, drivetest.Put(t.Context(), d, "a", make([]byte, 600), 600, 1000))
-	if err := drivetest.Put(t.Context(), d, "b", make([]byte, 600), 600, 1000); !errors.Is(err, fsapi.NoSpace) {
+	if err := drivetest.Put(t.Context(), d, "b", make([]byte, 600), 600, 1000); !errors.Is(err, fsapi.NoSpace) ||
+		!strings.HasSuffix(err.Error(), "left of the quota of 1000 B") {
 		t.Errorf("over the quota: %v", err)
 	}
 	must(t, drivetest.Put(drive.Essential(t.Context()), d, "meta", make([]byte, 600), 600, 1000))

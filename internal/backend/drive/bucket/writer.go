@@ -7,6 +7,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/object"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/units"
 )
 
 // writer writes one blob.
@@ -58,8 +59,8 @@ func (d *Drive) checkSpace(ctx context.Context, name string, size int64) error {
 		return d.fail(err, "create", name)
 	}
 	if left := drive.EffectiveQuota(ctx, d.opts.Quota) - used; left <= 0 || size > left {
-		return fsapi.Errorf(fsapi.NoSpace, "drive %s: create %s: %d bytes wanted, %d left of the quota of %d",
-			d.info.Label(), name, size, max(left, 0), d.opts.Quota)
+		return fsapi.Errorf(fsapi.NoSpace, "drive %s: create %s: %s wanted, %s left of the quota of %s",
+			d.info.Label(), name, units.FormatSize(size), units.FormatSize(max(left, 0)), units.FormatSize(d.opts.Quota))
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/osfs"
+	"github.com/strakefs/strake/internal/core/units"
 )
 
 // directMin is the blob size in bytes from which O_DIRECT is worth the cost of truncating its padding.
@@ -103,11 +104,11 @@ func (d *Drive) checkSpace(ctx context.Context, name string, size int64) (avail 
 	}
 	if c.Avail == 0 || size > c.Avail {
 		if c.Avail < c.Free {
-			return 0, fsapi.Errorf(fsapi.NoSpace, "drive %s: create %s: %d bytes wanted, %d left of the quota of %d",
-				d.info.Label(), name, size, c.Avail, d.opts.Quota)
+			return 0, fsapi.Errorf(fsapi.NoSpace, "drive %s: create %s: %s wanted, %s left of the quota of %s",
+				d.info.Label(), name, units.FormatSize(size), units.FormatSize(c.Avail), units.FormatSize(d.opts.Quota))
 		}
-		return 0, fsapi.Errorf(fsapi.NoSpace, "drive %s: create %s: %d bytes wanted, %d left above the reserve of %d",
-			d.info.Label(), name, size, c.Avail, d.opts.Reserve)
+		return 0, fsapi.Errorf(fsapi.NoSpace, "drive %s: create %s: %s wanted, %s left above the reserve of %s",
+			d.info.Label(), name, units.FormatSize(size), units.FormatSize(c.Avail), units.FormatSize(d.opts.Reserve))
 	}
 	return c.Avail, nil
 }
