@@ -2,6 +2,7 @@ package health
 
 import (
 	"context"
+	"regexp"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
 	"github.com/strakefs/strake/internal/backend/kv"
@@ -31,6 +32,9 @@ type Maintenance struct {
 	Jobs      *admin.Jobs
 }
 
+// copyDetail matches the parts of a failed copy's error that tell an owner nothing. 'strake pending' shows them.
+var copyDetail = regexp.MustCompile(`^copy a segment: |create seg/\S+: `)
+
 // Problems reports damage that could not be repaired, data that upkeep skipped, and failed jobs,
 // copies and schedules.
 func (n *Maintenance) Problems(ctx context.Context) (out []problem.Problem) {
@@ -43,10 +47,10 @@ func (n *Maintenance) Problems(ctx context.Context) (out []problem.Problem) {
 			WithAdvice("'strake gc' names them."))
 	}
 	if b := n.Upkeep.Backlog(); b.Failing > 0 {
+		why := copyDetail.ReplaceAllString(problem.FirstLine(b.Err), "")
 		out = append(out, problem.New("copies_failing", problem.Warning, "",
-			"%d segments lack copies, and the last attempt to write them failed: 'strake pending' names them: %s",
-			b.Failing, problem.FirstLine(b.Err)).
-			WithText("%d segments lack copies, and the last attempt to write them failed: %s", b.Failing, problem.FirstLine(b.Err)).
+			"some files lack copies, and the last attempt to write them failed: %s. 'strake pending' says more", why).
+			WithText("Some files lack copies, and the last attempt to write them failed: %s", why).
 			WithAdvice("'strake pending' says what each waits for."))
 	}
 	out = append(out, n.damageProblems()...)

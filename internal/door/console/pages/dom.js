@@ -112,12 +112,16 @@ export function seconds(s) {
 /** @param {string | undefined} t @returns {t is undefined} */
 export const none = t => !t || t.startsWith('0001-')
 
+// timeOfDay has 24 hours in every locale, as the times in the server's sentences have.
+/** @param {Date} d */
+export const timeOfDay = d => d.toLocaleTimeString([], { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' })
+
 /** @param {string | undefined} t */
 export function when(t) {
   if (none(t)) return '–'
   const d = new Date(t),
     today = new Date()
-  const time = d.toLocaleTimeString([], { hour: '2-digit', minute: '2-digit' })
+  const time = timeOfDay(d)
   if (d.toDateString() === today.toDateString()) return time
   const day = d.toLocaleDateString([], {
     day: 'numeric',

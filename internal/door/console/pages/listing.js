@@ -112,7 +112,7 @@ export function listing(box, feed, on, signal) {
           h(
             'small.where',
             trashed
-              ? `${trashed.replaced ? 'replaced in' : 'from'} ${place} · kept until ${when(trashed.expires)}`
+              ? `kept until ${when(trashed.expires)} · ${trashed.replaced ? 'replaced in' : 'from'} ${place}`
               : ['in ', h('a', { href: hash(folder) }, place)],
           ),
       ),

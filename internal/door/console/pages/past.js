@@ -1,5 +1,5 @@
 // The earlier versions of a file or folder.
-import { h, bytes, count, time, when, sh } from './dom.js'
+import { h, bytes, count, time, when, sh, timeOfDay } from './dom.js'
 import { get, post, stream, mayAdmin } from './api.js'
 import { ask, toast } from './ask.js'
 import { flag } from './paths.js'
@@ -162,6 +162,6 @@ function purpose({ id, undo }) {
 function moment(t) {
   const day = new Date(t).toDateString(),
     daysAgo = (/** @type {number} */ n) => new Date(Date.now() - n * 864e5).toDateString()
-  const clock = new Date(t).toLocaleTimeString([], { hour: '2-digit', minute: '2-digit' })
+  const clock = timeOfDay(new Date(t))
   return day === daysAgo(0) ? 'Today, ' + clock : day === daysAgo(1) ? 'Yesterday, ' + clock : when(t)
 }
