@@ -225,7 +225,7 @@ func (h *AllGroups) newDriveAt(ctx context.Context, where string, keys *api.Buck
 func (h *AllGroups) addDrive(ctx context.Context, req api.DriveAdd) (_ api.Drive, err error) {
 	sharing := h.drives.drives.Sharing
 	req.Path = h.newDriveAt(ctx, req.Path, req.Keys)
-	if _, shared := h.sharedPart(ctx, req.Name); shared && !req.TakeOver {
+	if h.isPart(ctx, req.Name) && !req.TakeOver {
 		return h.addedPart(ctx, &req)
 	}
 	own := sharing.Follows(ctx) && !req.TakeOver

@@ -22,20 +22,20 @@ import (
 
 // This file lets a script repeat a change of a drive for each metadata group, in any order: see leader.PassOn.
 
-// sharedPart returns the drive of group 0 that this further group's drive is a part of. It returns false in group 0,
-// and for a drive that only this group has.
-func (h *AllGroups) sharedPart(ctx context.Context, name string) (parent drives.Spec, ok bool) {
-	if t := h.drives.drives; t.Sharing.Follows(ctx) {
-		parent = t.Sharing.Parent(t.ByName(name))
+// isPart reports whether this is a further group, and its named drive is a part of one of group 0.
+func (h *AllGroups) isPart(ctx context.Context, name string) bool {
+	t := h.drives.drives
+	if !t.Sharing.Follows(ctx) {
+		return false
 	}
-	return parent, parent.ID != 0 && !parent.Removed
+	parent := t.Sharing.Parent(t.ByName(name))
+	return parent.ID != 0 && !parent.Removed
 }
 
 // passesOn reports whether this is a further group, and a change of the named drive is for group 0. That includes a name
 // that the group does not know, because the first command of a script may have renamed or removed the drive.
 func (h *AllGroups) passesOn(ctx context.Context, name string) bool {
-	_, shared := h.sharedPart(ctx, name)
-	return shared || h.drives.drives.ByName(name) == 0 && rest.IsDirect(ctx) && h.drives.drives.Sharing.Follows(ctx)
+	return h.isPart(ctx, name) || h.drives.drives.ByName(name) == 0 && rest.IsDirect(ctx) && h.drives.drives.Sharing.Follows(ctx)
 }
 
 // rootOf returns the location of the drive that has this group's part at path; path itself if that is no such place.
