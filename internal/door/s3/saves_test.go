@@ -578,3 +578,28 @@ func TestListingOutlastsASaveThatCannotBeMarked(t *testing.T) {
 	})
 	requests.Wait()
 }
+
+// A mark that a power loss takes would let the mount drop a version whose id a client has.
+func TestShownSaveIsDurable(t *testing.T) {
+	t.Parallel()
+	for name, show := range map[string]func(*volumeRig){
+		"HEAD": func(r *volumeRig) {
+			out, err := r.HeadObject(t.Context(), &s3.HeadObjectInput{Bucket: box(), Key: aws.String("k")})
+			if err != nil || out.VersionId == nil {
+				t.Fatalf("HEAD returns %+v, %v; want an id", out, err)
+			}
+		},
+		"a listing": func(r *volumeRig) {
+			_, err := r.ListObjectVersions(t.Context(), &s3.ListObjectVersionsInput{Bucket: box()})
+			must(t, err)
+		},
+	} {
+		r := newVolumeRig(t)
+		must(t, r.mount.write("k", "saved", 0))
+		must(t, r.local.Syncfs(t.Context()))
+		mark := r.engine.LastSeq() + 1
+		if show(r); r.engine.DurableSeq() < mark {
+			t.Errorf("after %s, batch %d is durable, and the mark is in batch %d or later", name, r.engine.DurableSeq(), mark)
+		}
+	}
+}

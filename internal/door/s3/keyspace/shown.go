@@ -12,7 +12,8 @@ import (
 )
 
 // A mount keeps no version of some of its saves, such as temporary files. So that no id that a client has got is lost that
-// way, a save is marked as shown before its id is given out. That takes one small write for each save.
+// way, a save is marked as shown before its id is given out. That takes one small write for each save,
+// and one sync for each batch of them.
 
 // Limits on marking saves.
 const (
@@ -31,8 +32,8 @@ func (o *Object) IsUnshownSave(enabled bool) bool {
 	return !strings.Contains("/"+o.Key, "/"+fsapi.TempPrefix) // an unfinished upload of another door
 }
 
-// Show marks current versions as shown. It reports false if one of them is not certain to be kept, as when it has
-// changed since its lookup.
+// Show durably marks current versions as shown. It reports false if one of them is not certain to be kept, as when it
+// has changed since its lookup.
 func (b *Bucket) Show(ctx context.Context, list ...*Object) bool {
 	if len(list) == 0 {
 		return true
@@ -87,6 +88,9 @@ func (b *Bucket) markShown(ctx context.Context, list ...*Object) error {
 		}
 		ops[i] = vfs.Op{Kind: vfs.OpXattr, Path: path, To: vfs.ObjectXattr, Data: value, IfIno: o.Attr.Ino, IfChange: o.Attr.Change}
 	}
-	_, err := b.FS.Batch(ctx, b.ServerCred, ops)
-	return err
+	dirSync := vfs.DirSync{Dir: b.Root.Ino}
+	if _, err := dirSync.Batch(ctx, b.FS, b.ServerCred, ops); err != nil {
+		return err
+	}
+	return dirSync.Wait(ctx, b.FS)
 }
