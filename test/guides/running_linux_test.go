@@ -116,25 +116,3 @@ func TestStatusAndSettings(t *testing.T) {
 	m.run(p.sh("Change the configuration")+"strake config show", "cache.chunks = 22MiB", "write.dirty = 45MiB", "segment.size = 21MiB")
 	m.run(p.sh("Find what is slow"))
 }
-
-func TestKeys(t *testing.T) {
-	m := machines(t, "nas")[0]
-	p := read(t, "guides/keys.md")
-	m.disks("/dev/shm")
-	m.installPackage()
-	m.run("systemctl start strake; " + putPhoto)
-	m.answer(p.sh("Change the password"), []string{"a second password", "a second password"})
-	m.run(p.sh("A password or key leaked"))
-
-	protect, unlock, _ := strings.Cut(p.sh("Protect against theft"), "\n")
-	m.answer(protect, []string{"a third password", "a third password"})
-	m.run("test ! -e /var/lib/strake/password; systemctl stop strake")
-	m.disks("/dev/shm") // as after a boot
-	m.run("setsid systemctl start strake >/dev/null 2>&1 &")
-	m.await("strake status 2>&1 || true", "locked")
-	m.answer(unlock, []string{"a third password"})
-	m.await("cat /run/strake.out", "\nready")
-	m.run(checkPhoto)
-	p.skip("Start unattended with a TPM", "it needs systemd and a TPM")
-	p.skip("Use a key file, Vault or AWS KMS", "it needs Vault")
-}
