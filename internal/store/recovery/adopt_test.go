@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -104,6 +105,46 @@ func TestAdoptsWhatReplacesTheDamaged(t *testing.T) {
 			t.Errorf("the file cannot be read: %v", err)
 		}
 	})
+}
+
+// An adopted segment wants what its chunks wanted, however many parts were found. No live file has the chunk, as if only
+// a snapshot did, so no recheck corrects that.
+func TestAdoptedSegmentInheritsCopies(t *testing.T) {
+	one, two := []fsapi.CopySpec{{Tier: "hot", Replicas: 1}}, []fsapi.CopySpec{{Tier: "hot", Replicas: 2}}
+	for name, c := range map[string]struct{ wanted, found []fsapi.CopySpec }{"fewer were found": {two, one}, "more were found": {one, two}} {
+		t.Run(name, func(t *testing.T) {
+			r := newStoreRig(t)
+			r.cfg.Drives[1].Tier = "hot"
+			ctx := t.Context()
+			r.open(func(n *store.Store) {
+				vol := n.Volumes.All()[0].ID
+				p, err := n.Meta.VolumePolicy(ctx, vol)
+				r.must(err)
+				data := bytes.Repeat([]byte("data"), 10_000)
+				write := func(copies []fsapi.CopySpec, add func(*blob.Batch) error) *fsapi.StoredData {
+					p.Copies = copies
+					b := n.Blob.NewBatch(ctx, vol, blob.ClassOf(p))
+					r.must(add(b))
+					st, err := b.Finish(ctx, blob.Segment)
+					r.must(err)
+					return st
+				}
+				old := write(c.wanted, func(b *blob.Batch) error { _, err := b.AddNew(ctx, 0, 0, data, false); return err })
+				_, err = n.Meta.Update(ctx, vol, kv.UpdateOptions{}, func(tx *meta.Tx) error { return tx.RecordStored(old) })
+				r.must(err)
+				moved := write(c.found, func(b *blob.Batch) error { return b.AddChunk(ctx, old.Chunks[0].ID, 0, 0, data) })
+				for _, d := range r.cfg.Drives {
+					r.must(os.RemoveAll(filepath.Join(d.Path, blob.SegmentName(old.Segments[0].ID))))
+				}
+
+				r.adoptAll(n, n.Drives.Set.All()...)
+				s, err := n.Meta.Segment(ctx, moved.Segments[0].ID)
+				if r.must(err); !slices.Equal(s.Want, c.wanted) {
+					t.Errorf("the segment wants %v, not %v", s.Want, c.wanted)
+				}
+			})
+		})
+	}
 }
 
 // A retired drive takes no new parts, but what recovery finds there may be the last copy.

@@ -215,7 +215,7 @@ func (a *Adopter) Examine(ctx context.Context, parts Parts) (*Candidate, error) 
 	slices.SortStableFunc(copies, func(a, b foundCopy) int { return cmp.Compare(fsapi.TierRank(a.Tier), fsapi.TierRank(b.Tier)) })
 	for i := range copies {
 		if f := &copies[i]; !f.Sharded() || f.size == c.record.Size { // otherwise they are shards of something else
-			c.record.Copies, c.record.Want = append(c.record.Copies, f.Placement), append(c.record.Want, f.want())
+			c.record.Copies = append(c.record.Copies, f.Placement)
 		}
 	}
 	return c, a.compare(ctx, c)
@@ -335,8 +335,9 @@ func (a *Adopter) checkVolume(ctx context.Context, id fsapi.VolumeID) error {
 // by the inode and offset in the segment's directory. That takes several transactions: keep the segment in quarantine until
 // Adopt has succeeded, and go on with ExamineRecorded after a failure.
 //
-// The segment's policy is unknown. It is recorded as wanting the copies found, missing shards included, and upkeep
-// rechecks the volume.
+// The segment wants the copies that its chunks wanted before, and the volume's for new files. The parts that were found are
+// no guide: some may be lost, and others on a drive that has been replaced. Upkeep rechecks the volume, but that passes
+// over data which only a snapshot or the trash has.
 func (a *Adopter) Adopt(ctx context.Context, c *Candidate, newFiles bool) error {
 	if err := a.CheckKey(ctx, c); err != nil {
 		return err
@@ -345,11 +346,27 @@ func (a *Adopter) Adopt(ctx context.Context, c *Candidate, newFiles bool) error 
 	if err != nil {
 		return err
 	}
-	var records []fsapi.Segment
-	if len(c.record.Copies) > 0 {
-		records = append(records, c.record)
+	want, err := a.inheritedCopies(ctx, moves)
+	if err != nil {
+		return err
 	}
 	vol := c.record.Volume
+	var records []fsapi.Segment
+	if hasRecord := len(c.record.Copies) == 0; hasRecord {
+		if err := a.addWantedCopies(ctx, c.record.ID, want); err != nil {
+			return err
+		}
+	} else {
+		if newFiles || len(want) == 0 {
+			p, err := a.o.Meta.VolumePolicy(ctx, vol)
+			if err != nil {
+				return err
+			}
+			want = fsapi.CoverCopies(p.Copies, want)
+		}
+		c.record.Want = want
+		records = append(records, c.record)
+	}
 	if err := a.relocate(meta.Adopting(ctx), vol, records, moves); err != nil {
 		return err
 	}
@@ -360,6 +377,40 @@ func (a *Adopter) Adopt(ctx context.Context, c *Candidate, newFiles bool) error 
 		c.fresh = nil
 	}
 	return nil
+}
+
+// inheritedCopies returns the copies that the segments want which the chunks leave, nearest tier first.
+func (a *Adopter) inheritedCopies(ctx context.Context, moves []fsapi.ChunkMove) (want []fsapi.CopySpec, err error) {
+	for id := range sourcesOf(moves) {
+		source, err := a.o.Meta.Segment(ctx, id)
+		if errors.Is(err, fsapi.NotExist) {
+			continue // the recheck gives live files their copies
+		}
+		if err != nil {
+			return nil, err
+		}
+		want = fsapi.JoinCopies(want, source.Want)
+	}
+	slices.SortStableFunc(want, func(a, b fsapi.CopySpec) int { return cmp.Compare(fsapi.TierRank(a.Tier), fsapi.TierRank(b.Tier)) })
+	return want, nil
+}
+
+// addWantedCopies makes a recorded segment want these copies, too.
+func (a *Adopter) addWantedCopies(ctx context.Context, id fsapi.SegmentID, want []fsapi.CopySpec) error {
+	_, err := a.o.Meta.ChangeSegment(ctx, id, func(s *fsapi.Segment) error {
+		s.Want = fsapi.CoverCopies(s.Want, want)
+		return nil
+	})
+	return err
+}
+
+// sourcesOf returns the segments that chunks leave.
+func sourcesOf(moves []fsapi.ChunkMove) map[fsapi.SegmentID]bool {
+	sources := map[fsapi.SegmentID]bool{}
+	for i := range moves {
+		sources[moves[i].From.Segment] = true
+	}
+	return sources
 }
 
 // planMoves returns the moves of the chunks that files lack.
@@ -394,11 +445,7 @@ func (a *Adopter) relocate(ctx context.Context, vol fsapi.VolumeID, segs []fsapi
 	if err := a.o.Meta.QueueRechecks(ctx, vol, fsapi.RootIno); err != nil && !errors.Is(err, fsapi.NotExist) {
 		return err
 	}
-	sources := map[fsapi.SegmentID]bool{}
-	for i := range moves {
-		sources[moves[i].From.Segment] = true
-	}
-	for id := range sources {
+	for id := range sourcesOf(moves) {
 		if err := a.o.Meta.Condemn(ctx, id); err != nil && !errors.Is(err, fsapi.Busy) && !errors.Is(err, fsapi.NotExist) {
 			return err
 		}

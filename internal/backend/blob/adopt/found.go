@@ -102,15 +102,6 @@ type foundCopy struct {
 	size int64 // of the segment, if the copy is sharded
 }
 
-// want describes the copy as a storage policy would.
-func (c *foundCopy) want() fsapi.CopySpec {
-	w := fsapi.CopySpec{Tier: c.Tier, K: c.K, M: c.M}
-	if !c.Sharded() {
-		w.Replicas = min(len(c.Drives), fsapi.MaxReplicas)
-	}
-	return w
-}
-
 // copies groups the parts: the replicas of a tier form a copy, and so do shards whose headers have the same
 // layout. Shards on several tiers are one copy, on the tier of the first. err names the shards left out.
 func (f Parts) copies(ctx context.Context, s *blob.Store) (list []foundCopy, err error) {
