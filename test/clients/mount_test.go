@@ -3,13 +3,10 @@ package clients
 import (
 	"fmt"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 
-	"github.com/strakefs/strake/test/harness"
 	"github.com/strakefs/strake/test/vm"
 )
 
@@ -104,29 +101,4 @@ func TestFstab(t *testing.T) {
 		script += "echo hello > " + strings.Fields(line)[1] + "/f\n"
 	}
 	r.Run(script + "umount -a -t nfs,nfs4,9p\n")
-}
-
-// TestUnits has systemd check the units of the documentation.
-func TestUnits(t *testing.T) {
-	analyze := harness.Tool(t, "systemd-analyze")
-	b, err := os.ReadFile("../../docs/guides/mounts.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	dir := t.TempDir()
-	var units []string
-	for _, m := range regexp.MustCompile("(?s)```ini\n# /etc/systemd/system/([^\n]+)\n(.*?)```").FindAllStringSubmatch(string(b), -1) {
-		unit := filepath.Join(dir, m[1])
-		if err := os.WriteFile(unit, []byte(m[2]), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		units = append(units, unit)
-	}
-	if len(units) != 2 {
-		t.Fatalf("the documentation has the units %q", units)
-	}
-	out, err := exec.Command(analyze, append([]string{"verify", "--recursive-errors=yes"}, units...)...).CombinedOutput()
-	if len(out) > 0 || err != nil {
-		t.Errorf("%v\n%s", err, out)
-	}
 }

@@ -23,10 +23,10 @@ func TestPeople(t *testing.T) {
 	m.run("("+p.sh("Add a second factor")+") 2>&1 || true", "anna has no second factor")
 	m.run("strake network open; strake app-password laptop --user anna")
 	m.run(p.sh("Revoke access") + "test -d /srv/strake/home/ben")
-	m.run(p.sh("Limit a token to a directory"))
+	m.run(p.sh("Tokens"))
 	m.run(p.sh("File permissions"))
 	m.run(p.sh("File permissions")+"strake put scan.pdf /inbox/new.pdf; getfacl -ne /srv/strake/inbox/new.pdf | grep user:1000", "effective:rw-")
-	p.skip("Sign in with another service", "it needs an issuer; internal/auth/oidc has one")
+	p.skip("Temporary S3 credentials", "it needs an issuer; internal/auth/oidc has one")
 }
 
 func TestDevicesAndAwayFromHome(t *testing.T) {
@@ -37,8 +37,18 @@ func TestDevicesAndAwayFromHome(t *testing.T) {
 	m.run("strake user create --person anna --password-file password; strake mkdir /home/anna/Documents; strake put password /home/anna/Documents/")
 
 	p, away := read(t, "guides/devices.md"), read(t, "guides/outside.md")
+	const fingerprint = `authority +SHA-256 (\S+)`
 	m.run(away.sh("HTTPS"))
-	laptop.run(away.sh("HTTPS"), find(t, `authority +SHA-256 (\S+)`, m.run("strake network")))
+	laptop.run(away.sh("HTTPS"), find(t, fingerprint, m.run("strake network")))
+
+	// Only the download covers a public name that was added later. The file in the data directory still serves the first names.
+	m.run("strake config set tls.names=nas.example.org")
+	laptop.write("first.pem", m.run("cat /var/lib/strake/tls/ca.pem"))
+	laptop.run(read(t, "troubleshooting/sign-in.md").sh("The certificate is not trusted"), find(t, fingerprint, m.run("strake network")))
+	const byPublicName = " --connect-to ::nas: https://nas.example.org:7420/healthz"
+	laptop.run("curl -fsS --cacert first.pem https://nas:7420/healthz; curl -fsS --cacert ca.pem" + byPublicName)
+	laptop.run("curl -fsS --cacert first.pem"+byPublicName+" 2>&1 || true", "permitted subtree violation")
+
 	code := find(t, pairingCode, m.run(p.sh("Connect a computer")))
 	laptop.run(strings.Replace(p.sh("Connect a computer"), "CODE", code, 1), "as anna")
 	laptop.run(p.sh("Is everything saved?"), "everything is saved")
@@ -73,7 +83,7 @@ func TestMounts(t *testing.T) {
 	laptop.run(p.sh("From another machine"))
 	laptop.run("echo hello >~/nas/greeting")
 	nas.run("cat /mnt/strake/greeting", "hello")
-	nas.run(p.sh("List the mounts"), "laptop")
+	nas.run("strake client mounts", "laptop")
 	laptop.run("strake umount ~/nas")
 
 	const password = "a long secret"

@@ -18,7 +18,7 @@ import (
 	"github.com/strakefs/strake/test/nfs4c"
 )
 
-// The numbers in this file are those of docs/guides/nfs.md.
+// The numbers in this file are those of docs/reference/limits.md.
 
 func TestV4LimitsOfASession(t *testing.T) {
 	s := newSite(t)

@@ -14,7 +14,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Limits of a session. docs/guides/nfs.md lists them.
+// Limits of a session. docs/reference/limits.md lists them.
 const (
 	// MaxOps is the maximum number of operations in a compound.
 	MaxOps = 128

@@ -21,7 +21,7 @@ import (
 	"github.com/strakefs/strake/internal/vfs"
 )
 
-// Limits of a door and of each client. docs/guides/nfs.md lists them.
+// Limits of a door and of each client. docs/reference/limits.md lists them.
 const (
 	maxClients     = 4096
 	maxSessions    = 16      // per client
