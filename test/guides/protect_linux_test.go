@@ -7,7 +7,7 @@ import (
 	"github.com/strakefs/strake/test/harness"
 )
 
-func TestGetAFileBack(t *testing.T) {
+func TestTrashSnapshotsAndRetention(t *testing.T) {
 	all := machines(t, "nas", "laptop")
 	m, laptop := all[0], all[1]
 	m.serve("strake serve --mount /srv/strake")

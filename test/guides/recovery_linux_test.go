@@ -57,11 +57,11 @@ const (
 // recoverySteps holds the blocks of "The machine died" that several situations share.
 type recoverySteps struct{ recover, start, replaceDisks, removeMain, replaceMain string }
 
-// Every block of the page runs.
+// Every block of the guide and of its troubleshooting page runs.
 func TestRecovery(t *testing.T) {
 	needMachines(t) // or the page would find the blocks of its subtests unused
 	t.Parallel()
-	p := read(t, "guides/recovery.md")
+	p, trouble := read(t, "guides/recovery.md"), read(t, "troubleshooting/recovery.md")
 	const disks = "4. Replace the lost disks"
 	s := recoverySteps{
 		recover: p.sh("2. Recover the store"), start: p.sh("3. Start the server"),
@@ -69,7 +69,7 @@ func TestRecovery(t *testing.T) {
 	}
 	t.Run("from the bucket", func(t *testing.T) { recoverFromBucket(t, p, s) })
 	t.Run("from the disks", func(t *testing.T) { recoverFromDisks(t, s) })
-	t.Run("in other ways", func(t *testing.T) { recoverInOtherWays(t, p, s) })
+	t.Run("in other ways", func(t *testing.T) { recoverInOtherWays(t, p, trouble, s) })
 	t.Run("into another bucket", func(t *testing.T) { recoverIntoBucket(t, p) })
 }
 
@@ -147,7 +147,7 @@ func recoverFromDisks(t *testing.T, s recoverySteps) {
 }
 
 // A server with its system disk and a NAS meets each of the rarer situations.
-func recoverInOtherWays(t *testing.T, p *page, s recoverySteps) {
+func recoverInOtherWays(t *testing.T, p, trouble *page, s recoverySteps) {
 	m := machines(t, "nas")[0]
 	m.installPackage()
 	m.disks("/mnt/nas", "/mnt/usb", "/mnt/disk2")
@@ -160,8 +160,8 @@ func recoverInOtherWays(t *testing.T, p *page, s recoverySteps) {
 	m.run(install + s.start + checkPhoto)
 	m.run(s.replaceMain, "everything is copied", "nothing is damaged, but you need a recovery kit")
 
-	m.run(p.sh("The metadata is damaged or lost") + checkPhoto)
-	m.run(p.sh("The metadata is damaged or lost"), "clean")
+	m.run(trouble.sh("The metadata is damaged or lost") + checkPhoto)
+	m.run(trouble.sh("The metadata is damaged or lost"), "clean")
 
 	// The page's time has whole seconds, so the mistake has to wait for the next one.
 	m.run("strake flush")
@@ -174,11 +174,10 @@ func recoverInOtherWays(t *testing.T, p *page, s recoverySteps) {
 	m.run(undo+"strake cat /photos/a.jpg", "ransom")
 	m.run(undo + checkPhoto)
 
-	const backups = "No drive has usable metadata"
-	m.run("strake flush --copies\n" + p.sh(backups))
+	m.run("strake flush --copies\n" + p.sh("Back up the metadata"))
 	for range 2 { // from the backup, then from the dump
 		m.run("systemctl stop strake; find /var/lib/strake -mindepth 1 -maxdepth 1 ! -name drives -exec rm -r {} +")
-		m.run(p.sh(backups) + "install -m 600 FILE /var/lib/strake/password; systemctl start strake; " + checkPhoto)
+		m.run(p.sh("Restore a backup or dump") + "install -m 600 FILE /var/lib/strake/password; systemctl start strake; " + checkPhoto)
 	}
 
 	// Only disk2 has the last file, and is missing during the recovery.
@@ -187,6 +186,6 @@ func recoverInOtherWays(t *testing.T, p *page, s recoverySteps) {
 	m.run("rm -r /var/lib/strake; mv /mnt/nas/away /mnt/nas/strake; mount -t tmpfs cover /mnt/disk2")
 	m.run("strake recover kit.txt --yes; systemctl start strake; if strake stat /late; then false; fi; umount /mnt/disk2")
 	m.await("strake status || true", "has newer metadata")
-	m.run(p.sh("A newer drive returns after a recovery") + "cmp rescued/main/late FILE")
+	m.run(trouble.sh("A newer drive returns after a recovery") + "cmp rescued/main/late FILE")
 	m.run(checkPhoto+"; strake drive show disk2", "online")
 }
