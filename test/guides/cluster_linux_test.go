@@ -73,7 +73,7 @@ func TestCluster(t *testing.T) {
 
 	const connect = "5. Connect clients"
 	laptop.write("token", secret(t, nas2.run(p.sh(connect))))
-	laptop.write("ca.pem", nas1.run("cat /var/lib/strake/tls/ca.pem"))
+	laptop.run("curl -fsko ca.pem https://nas1:7420/v1/ca.pem")
 	laptop.run(p.sh(connect)+"sha256sum </srv/files/big", sum)
 	mountOnNode := p.sh(connect)
 	nas1.run(p.sh("Change settings on all nodes"), "changed")
@@ -142,9 +142,12 @@ func TestClusterRecovery(t *testing.T) {
 	t.Parallel()
 	p := read(t, "cluster/recover.md")
 	const most, none = "Most voters are gone for good", "No voter is left"
-	find, disk, remove := p.sh("Addresses have changed"), p.sh("A disk of a node died"), p.sh("A node is unreachable")
+	disk, remove := p.sh("A disk of a node died"), p.sh("Remove a dead node")
 	position, alone, removeLost := p.sh(most), p.sh(most), p.sh(most)
 	withKit, withPassword, start := p.sh(none), p.sh(none), p.sh(none)
+	p = read(t, "troubleshooting/cluster.md")
+	status, find := p.sh("Troubleshoot a cluster"), p.sh("Addresses have changed")
+	ready := p.sh("The address of keepalived is on no node, or on several")
 
 	t.Run("a disk and a node", func(t *testing.T) {
 		all := machines(t, "nas1", "nas2", "nas3")
@@ -152,7 +155,9 @@ func TestClusterRecovery(t *testing.T) {
 		borrowSetUp(t).build(all...)
 		nas1.run("strake policy set / copies=hot:3") // so that the disk which dies has a copy
 		sum := nas1.run(putBig)
+		nas3.run(status, "leader", "voter")
 		nas3.run(find, "node nas1", "node nas2")
+		nas3.await(strings.TrimSpace(ready)+" -sw 'status %{http_code}'", "status 200")
 		nas2.disks("/mnt/disk2")
 		nas2.run("umount -l /mnt/disk1; sed -i s/disk1/disk2/g /etc/strake/strake.toml; systemctl restart strake")
 		nas1.run(disk+"strake drive list", "drive nas2/disk1 is removed", "nas2/disk2")
@@ -225,7 +230,7 @@ func TestGroupsAndSites(t *testing.T) {
 	open := p.sh(site)
 	trust := func(replica, source *machine) {
 		replica.write("token", secret(t, source.run(open)))
-		replica.write("ca.pem", source.run("cat /var/lib/strake/tls/ca.pem"))
+		replica.write("ca.pem", source.run("curl -fsk https://localhost:7420/v1/ca.pem"))
 	}
 	nas.serve("strake serve")
 	backup.serve("strake serve")
