@@ -7,7 +7,7 @@ import (
 
 func TestDrives(t *testing.T) {
 	m := machines(t, "nas")[0]
-	p := read(t, "guides/drives.md")
+	p, trouble := read(t, "guides/drives.md"), read(t, "troubleshooting/disks.md")
 	m.disks("/mnt/disk2", "/mnt/disk3", "/mnt/disk4", "/mnt/new")
 	// Write-back in the middle of a slow upload cuts a chunk, and a backup repairs only equal chunks.
 	m.write("strake.toml", `write.flush_age = "1h"`)
@@ -21,18 +21,18 @@ func TestDrives(t *testing.T) {
 	m.run("umount /mnt/disk3")
 	m.disks("/mnt/disk3")
 	m.serve(serve)
-	m.run(p.sh("A disk died"))
-	m.run(p.sh("A disk is failing"))
-	m.run(p.sh("A disk is full"))
+	m.run(trouble.sh("A disk died"))
+	m.run(trouble.sh("A disk is failing"))
+	m.run(trouble.sh("A disk is full"))
 
 	m.stop("TERM")
 	m.run("mkdir /mnt/elsewhere; mount --move /mnt/new /mnt/elsewhere")
 	m.serve(serve)
-	m.run(p.sh("A drive is unreachable or slow"))
+	m.run(trouble.sh("A drive is unreachable"))
 	m.run(p.sh("Remove a drive"))
 	m.run(later + "strake drive list | grep -E '^disk2: (all data in use is copied|its disk may be pulled now)'")
 	m.run(p.sh("Remove a drive"), "drive disk2 is removed")
-	m.run(p.sh("A drive belongs to another store"))
+	m.run(p.sh("Take over a drive"))
 	m.run("strake cat /big | cmp - big")
 
 	m.run("mkdir -p /mnt/backup/photos; cp big /mnt/backup/photos; strake sync /mnt/backup/photos strake:/photos")
@@ -40,7 +40,7 @@ func TestDrives(t *testing.T) {
 	m.run("rm -rf /mnt/disk?/strake/seg/* /var/lib/strake/drives/main/seg/*")
 	m.serve(serve)
 	m.run("if strake cat /big >/dev/null; then false; fi")
-	m.run(p.sh("Some files are lost"))
+	m.run(trouble.sh("Some files are lost"))
 	m.run("strake cat /photos/big | cmp - big; strake cat /big | cmp - big")
 	m.run(p.sh("Quotas"), "/photos", "100.0 GiB")
 	m.run("strake rm /big; strake trash empty")
@@ -75,7 +75,7 @@ func TestBuckets(t *testing.T) {
 	all := machines(t, "nas", "reader", "s3.example")
 	m, reader, provider := all[0], all[1], all[2]
 	p := read(t, "guides/buckets.md")
-	p.skip("An object is lost or damaged", "it needs a damaged bucket; the script bucketdamage in cmd/strake runs it")
+	read(t, "troubleshooting/buckets.md").skip("An object is lost or damaged", "it needs a damaged bucket; the script bucketdamage in cmd/strake runs it")
 	provider.write("s3.toml", "s3.listen = \"0.0.0.0:443\"\ntls.mode = \"own\"")
 	provider.serve("strake serve --config s3.toml")
 	const key = "the-secret-of-the-bucket"
@@ -114,5 +114,5 @@ func TestStatusAndSettings(t *testing.T) {
 	m.run("if strake config set memory.limit=256MiB; then false; fi", "restart")
 	m.write("/etc/strake/strake.toml", p.next("Memory", "toml"))
 	m.run(p.sh("Change the configuration")+"strake config show", "cache.chunks = 22MiB", "write.dirty = 45MiB", "segment.size = 21MiB")
-	m.run(p.sh("Find what is slow"))
+	m.run(read(t, "troubleshooting/server.md").sh("The server is slow"))
 }
