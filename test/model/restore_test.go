@@ -67,11 +67,11 @@ func restore(w *world, s step, expected damage, lose bool) error {
 	if err != nil {
 		return err
 	}
-	if s.op == "recover" { // it also adopts copies that no record names; checkReads demands the files that it claims
-		maps.DeleteFunc(expected.chunks, func(p string, _ []string) bool {
-			return !slices.ContainsFunc(lost.Files, func(f api.LostFile) bool { return f.Path == p && !f.Trashed })
-		})
-	}
+	// Copies that no record names may have been adopted. checkReads demands the files that the store so claims to have.
+	maps.DeleteFunc(expected.chunks, func(p string, _ []string) bool {
+		mayBeAdopted := s.op == "recover" || expected.strays[p]
+		return mayBeAdopted && !slices.ContainsFunc(lost.Files, func(f api.LostFile) bool { return f.Path == p && !f.Trashed })
+	})
 	if err := expected.checkList(w, "the list of lost files", lost); err != nil {
 		return err
 	}

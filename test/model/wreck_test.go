@@ -64,12 +64,15 @@ type damage struct {
 	lingering map[string]bool
 	// partial are paths in chunks whose lost segments all keep a data shard. The bytes in that shard can still be read.
 	partial map[string]bool
+	// strays are paths in chunks with a lost segment of which a surviving disk has a part that the record does not list.
+	// A drill ignores that part, but the server adopts it at some time after the loss.
+	strays map[string]bool
 }
 
 // prepareLoss brings the store to rest, so that no data moves before the drives are destroyed, and works out
 // the damage from the files on the other disks. A drill and 'drive only' must predict the same.
 func prepareLoss(w *world, dead []drive) (damage, error) {
-	d := damage{drives: dead, chunks: map[string][]string{}, lingering: map[string]bool{}, partial: map[string]bool{}}
+	d := damage{drives: dead, chunks: map[string][]string{}, lingering: map[string]bool{}, partial: map[string]bool{}, strays: map[string]bool{}}
 	if err := errors.Join(complete(w, step{}), post(w.front, "/v1/admin/gc", api.GC{})); err != nil {
 		return d, err
 	}
@@ -86,6 +89,7 @@ func prepareLoss(w *world, dead []drive) (damage, error) {
 		for _, segment := range file.Segments {
 			if spare(w, segment, dead, blobs) < 0 {
 				d.partial[p] = d.partial[p] && keepsDataShard(segment, dead)
+				d.strays[p] = d.strays[p] || hasStray(w, segment, dead)
 				for _, e := range file.Extents {
 					if e.Segment == segment.ID {
 						d.chunks[p] = append(d.chunks[p], e.Chunk)
@@ -95,6 +99,14 @@ func prepareLoss(w *world, dead []drive) (damage, error) {
 		}
 	}
 	return d, d.checkPredictions(w)
+}
+
+// hasStray reports whether a disk other than the dead ones has a part of a segment that its record does not list.
+func hasStray(w *world, segment api.ExplainSegment, dead []drive) bool {
+	return slices.ContainsFunc(except(driveNames(w.drives()), driveNames(dead)...), func(name string) bool {
+		recorded := slices.ContainsFunc(segment.Copies, func(c api.ExplainCopy) bool { return slices.Contains(c.Drives, name) })
+		return !recorded && strings.Contains(blobsOn(w.diskOf(name)), segment.ID)
+	})
 }
 
 func keepsDataShard(segment api.ExplainSegment, dead []drive) bool {
@@ -171,7 +183,7 @@ func (d damage) checkReads(w *world, via string) error {
 			}
 		} else if door := w.doors[via]; door != nil && door.reaches(p) {
 			// A client, or a node that has not restarted, may have the file in its cache, and one in a snapshot may linger.
-			mayRead := isMount(via) || w.kind == cluster || w.files[p] == nil || d.partial[p]
+			mayRead := isMount(via) || w.kind == cluster || w.files[p] == nil || d.partial[p] || d.strays[p]
 			if data, err := door.read(p); isMissing(err) || err == nil && (!mayRead || !bytes.Equal(data, files[p].data)) {
 				return violated("lost", "%s is lost with %v, but %s reads %s (%v)", p, driveNames(d.drives), via, difference(data, files[p].data), err)
 			}
