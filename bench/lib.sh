@@ -1,4 +1,4 @@
-# Shared by laptop.sh and real.sh. Sourcing it restarts the script in a network namespace of its own, and makes $work,
+# The frame of laptop.sh. Sourcing it restarts the script in a network namespace of its own, and makes $work,
 # a directory that is removed at the end.
 set -u
 export LC_ALL=C # for the decimal point of EPOCHREALTIME
@@ -12,8 +12,8 @@ fail() {
 if [ -z "${BENCH_ISOLATED:-}" ]; then
 	[ "$EUID" = 0 ] || fail "needs root"
 	# The namespace has no network, so modules must be downloaded before.
-	if [ -z "${STRAKE:-}" ] || [ -z "${LOOPBACK:-}" ]; then
-		go -C "$bench" list -deps ../cmd/strake ./loopback >/dev/null || fail "cannot download the modules"
+	if [ -z "${STRAKE:-}" ]; then
+		go -C "$bench" list -deps ../cmd/strake >/dev/null || fail "cannot download the modules"
 	fi
 	BENCH_ISOLATED=1 exec unshare --net bash "$0" "$@"
 fi

@@ -34,6 +34,8 @@ type options struct {
 	gateway  string // binary of versitygw
 	distant  string // binary of bench/distant; built if empty
 	juicefs  string // binary; "": JuiceFS is not measured
+	zerofs   string // binary; "": ZeroFS is not measured
+	inBucket bool   // the set peers keeps its data in a distant bucket
 	link     string // rate of the network between it and here; "": loopback
 	links    int    // that were laid, for their names
 	rounds   int
@@ -58,8 +60,10 @@ func main() {
 	flag.StringVar(&o.client, "s3client", "", "s3client binary (default: built from this tree)")
 	flag.StringVar(&o.gateway, "versitygw", "", "versitygw binary (default: the one that tools/needs test prepares)")
 	flag.StringVar(&o.distant, "distant", "", "binary of bench/distant (default: built from this tree)")
-	flag.DurationVar(&o.delay, "delay", 20*time.Millisecond, "added to each request to the bucket in the groups store and postgres")
+	flag.DurationVar(&o.delay, "delay", 20*time.Millisecond, "added to each request to the bucket in the groups store and postgres, and with -in-bucket")
 	flag.StringVar(&o.juicefs, "juicefs", "", "juicefs binary, for -groups peers and the group store (default: JuiceFS is not measured)")
+	flag.StringVar(&o.zerofs, "zerofs", "", "zerofs binary, for -groups peers -in-bucket (default: ZeroFS is not measured)")
+	flag.BoolVar(&o.inBucket, "in-bucket", false, "with -groups peers: Strake, JuiceFS and ZeroFS keep their data in a distant bucket")
 	flag.StringVar(&o.link, "link", "", "the object store is at the other end of a cable of this rate, as 1gbit (tc's RATE), not on loopback")
 	flag.StringVar(&o.groups, "groups", "mount", "set of groups: mount, against a loopback mount; storage, drives and buckets; cluster, several machines; ceiling, a loopback without fsync against one with; peers, what -peer and -juicefs name; versions, against the build that -other names")
 	flag.StringVar(&o.only, "only", "", "measure only groups of the set whose name matches: "+groupNames())
@@ -91,8 +95,11 @@ func run(ctx context.Context, o options) (missed bool, err error) {
 	if os.Geteuid() != 0 {
 		return false, errors.New("dropping caches and mounting need root")
 	}
-	if o.groups == "peers" && o.juicefs != "" {
-		o.peers = append(peers{{name: ownName, command: o.serve}, o.juiceFS("JuiceFS", false)}, o.peers...)
+	if o.zerofs != "" && !o.inBucket {
+		return false, errors.New("-zerofs needs -in-bucket")
+	}
+	if o.groups == "peers" {
+		o.peers = append(o.startedPeers(), o.peers...)
 	}
 	set, err := chosen(&o)
 	if err != nil {

@@ -73,6 +73,7 @@ func mountGroups() []group {
 			{name: "cpu-write", what: "server's CPU per GiB written", unit: "s/GiB"},
 			{name: "cpu-read", what: "server's CPU per GiB read cold", unit: "s/GiB"},
 		}},
+		programsGroup(),
 		{name: "small", run: small, measures: []measure{
 			{name: "create", what: "creating files of 4 KiB without fsync", unit: "files/s", min: 1},
 			{name: "append", what: "opening a file, appending 4 KiB and closing it", unit: "/s"},

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"net/url"
 	"os"
 	"os/exec"
@@ -69,6 +70,23 @@ func distantBucket(m *machine) error {
 	return background(m, "tcp", at, m.o.distant, "-listen", at, "-delay", m.o.delay.String(), near.Query().Get("endpoint"))
 }
 
+// startedPeers are Strake and the peers whose binaries were given; none without any.
+func (o *options) startedPeers() (list peers) {
+	if o.juicefs != "" {
+		list = append(list, o.juiceFS("JuiceFS", o.inBucket))
+	}
+	if o.zerofs != "" {
+		list = append(list, o.zeroFS())
+	}
+	switch {
+	case len(list) == 0:
+		return nil
+	case o.inBucket:
+		return append(peers{o.bucketStore()}, list...)
+	}
+	return append(peers{{name: ownName, command: o.serve}}, list...)
+}
+
 // bucketStore is a Strake that keeps everything in a distant bucket.
 func (o *options) bucketStore() *subject {
 	s := &subject{name: ownName, prepare: distantBucket}
@@ -85,7 +103,7 @@ func (o *options) juiceFS(name string, inBucket bool) *subject {
 	metadata := func(dir string) string { return "sqlite3://" + dir + "/juicefs.db" }
 	return &subject{
 		name: name,
-		note: "its fsync does not reach the disk; seq-write-disk includes the time until the data is there",
+		note: "it stores a file's data before close returns, but its fsync does not flush the disk; rows with -disk include that",
 		prepare: func(m *machine) error {
 			args := []string{"format", "--storage=file", "--bucket=" + m.dir + "/data/"}
 			if inBucket {
@@ -101,5 +119,47 @@ func (o *options) juiceFS(name string, inBucket bool) *subject {
 		command: func(dir string) *exec.Cmd {
 			return exec.Command(o.juicefs, "mount", "--no-usage-report", "--no-syslog", "--cache-dir="+dir+"/cache", metadata(dir), dir+"/mnt")
 		},
+	}
+}
+
+// zeroFSConfig takes the directory of a turn, the bucket and its endpoint. The cache sizes are those of ZeroFS's README.
+const zeroFSConfig = `[cache]
+dir = "%[1]s/cache"
+disk_size_gb = 10.0
+memory_size_gb = 1.0
+[storage]
+url = "s3://%[2]s/zerofs"
+encryption_password = "benchmark"
+[servers.ninep]
+unix_socket = "%[1]s/9p.sock"
+[aws]
+access_key_id = "${AWS_ACCESS_KEY_ID}"
+secret_access_key = "${AWS_SECRET_ACCESS_KEY}"
+endpoint = "%[3]s"
+default_region = "us-east-1"
+allow_http = "true"
+[telemetry]
+enabled = false
+`
+
+// zeroFSScript runs the server and its FUSE client as one program. Each start has an empty cache.
+const zeroFSScript = `rm -rf "$1/cache" "$1/9p.sock"
+"$0" run --config "$1/zerofs.toml" & server=$!
+until [ -S "$1/9p.sock" ]; do kill -0 $server || exit; sleep 0.1; done
+trap 'umount "$1/mnt"; kill $server; wait' TERM
+"$0" mount "$1/9p.sock" "$1/mnt" &
+wait; exit 0`
+
+// zeroFS is a new ZeroFS in a distant bucket.
+func (o *options) zeroFS() *subject {
+	return &subject{
+		name: "ZeroFS",
+		prepare: func(m *machine) error {
+			if err := distantBucket(m); err != nil {
+				return err
+			}
+			return os.WriteFile(m.dir+"/zerofs.toml", fmt.Appendf(nil, zeroFSConfig, m.dir, gatewayBucket, m.s.bucket), 0o600)
+		},
+		command: func(dir string) *exec.Cmd { return exec.Command("bash", "-c", zeroFSScript, o.zerofs, dir) },
 	}
 }

@@ -76,14 +76,14 @@ func (o *options) build(ctx context.Context, set []group) error {
 	if o.groups != "ceiling" {
 		needed[strakeProgram] = &o.strake
 	}
-	if len(o.peers) > 0 && o.juicefs == "" {
+	if len(o.peers) > 0 && o.juicefs == "" && o.zerofs == "" {
 		return nil
 	}
 	for _, g := range set {
 		switch {
 		case g.gateway:
 			needed[clientProgram] = &o.client
-		case g.distant:
+		case g.distant || o.inBucket:
 			needed[distantProgram] = &o.distant
 		case o.groups == "mount" || o.groups == "ceiling":
 			needed[loopbackProgram] = &o.loopback

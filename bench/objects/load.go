@@ -21,6 +21,7 @@ import (
 type shape struct {
 	bytes, clients int
 	unit           float64 // what one request counts
+	compressible   bool
 }
 
 // row is a measure.
@@ -33,7 +34,8 @@ type row struct {
 
 // chosen are the rows to measure, in their order.
 func (o *options) chosen() []row {
-	small, large := shape{4 << 10, 16, 1}, shape{8 << 20, 4, 8}
+	small, large := shape{4 << 10, 16, 1, false}, shape{8 << 20, 4, 8, false}
+	programs := shape{8 << 20, 4, 8, true}
 	return slices.DeleteFunc([]row{
 		{"put-4k", "PUT 4 KiB /s", small, true, (*load).put},
 		{"get-4k", "GET 4 KiB /s", small, false, (*load).get},
@@ -42,6 +44,8 @@ func (o *options) chosen() []row {
 		{"list-after", "list 100 keys after a random one /s", small, false, (*load).listAfter},
 		{"put-8m", "PUT 8 MiB, MiB/s", large, true, (*load).put},
 		{"get-8m", "GET 8 MiB, MiB/s", large, false, (*load).get},
+		{"put-programs", "PUT 8 MiB of programs, MiB/s", programs, true, (*load).put},
+		{"get-programs", "GET 8 MiB of programs, MiB/s", programs, false, (*load).get},
 	}, func(r row) bool { return !o.only.MatchString(r.name) })
 }
 
@@ -76,6 +80,22 @@ func newLoad(b *rig.Bucket, m *rig.Machine, s shape, span time.Duration) *load {
 		_, _ = rand.NewChaCha8([32]byte{1}).Read(l.clients[i].content) // it never fails
 	}
 	return l
+}
+
+// usePrograms replaces the clients' content by samples from all over 512 MiB of programs.
+func (l *load) usePrograms(ctx context.Context) error {
+	const sample = 256 << 10 // about a chunk, so that compression finds as much as in the whole
+	data, err := rig.Programs(ctx, 512<<20)
+	if err != nil {
+		return err
+	}
+	stride := len(data) / l.shape.bytes
+	for i := range l.clients {
+		for at := 0; at < l.shape.bytes; at += sample {
+			copy(l.clients[i].content[at:], data[at*stride:][:sample])
+		}
+	}
+	return nil
 }
 
 // measure is the rate of a row. Objects that it needs are made first.
@@ -116,9 +136,14 @@ func (l *load) repeat(ctx context.Context, do func(*load, context.Context, *clie
 	return float64(done.Load()) * l.shape.unit / time.Since(begin).Seconds(), err
 }
 
-func (l *load) path(i int64) string { return fmt.Sprintf("/%d/%d/o%d", l.shape.bytes, i%prefixes, i) }
+func (l *load) path(i int64) string {
+	if l.shape.compressible {
+		return fmt.Sprintf("/programs/%d/o%d", i%prefixes, i)
+	}
+	return fmt.Sprintf("/%d/%d/o%d", l.shape.bytes, i%prefixes, i)
+}
 
-// contentOf is that of the i-th object. It cannot be compressed, and no 4 KiB of it come twice.
+// contentOf is that of the i-th object. No 4 KiB of it come twice.
 func (c *client) contentOf(i int64) []byte {
 	for at := 0; at < len(c.content); at += 4096 {
 		binary.LittleEndian.PutUint64(c.content[at:], uint64(i))

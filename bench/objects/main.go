@@ -33,7 +33,7 @@ func main() {
 	flag.StringVar(&o.minio, "minio", "", "minio binary (default: MinIO is not measured)")
 	flag.StringVar(&o.garage, "garage", "", "garage binary (default: Garage is not measured)")
 	flag.StringVar(&o.weed, "weed", "", "weed binary (default: SeaweedFS is not measured)")
-	flag.Func("only", "measure only the rows that match: put-4k get-4k head list list-after put-8m get-8m", func(text string) (err error) {
+	flag.Func("only", "measure only the rows that match: put-4k get-4k head list list-after put-8m get-8m put-programs get-programs", func(text string) (err error) {
 		o.only, err = regexp.Compile(text)
 		return err
 	})
@@ -118,14 +118,18 @@ func (o *options) turn(ctx context.Context, s system, res rig.Results) (err erro
 	}
 	defer b.Close()
 	// SeaweedFS answers one request before it can answer many. The objects have a size, and so keys, of their own.
-	warmUp := newLoad(b, m, shape{1 << 10, 16, 1}, 0)
+	warmUp := newLoad(b, m, shape{1 << 10, 16, 1, false}, 0)
 	if err := rig.Until(ctx, func() error { _, err := warmUp.repeat(ctx, (*load).put, within(200*time.Millisecond)); return err }); err != nil {
 		return err
 	}
 	var l *load
 	for _, r := range o.chosen() {
 		if l == nil || l.shape != r.shape {
-			l = newLoad(b, m, r.shape, o.span)
+			if l = newLoad(b, m, r.shape, o.span); r.shape.compressible {
+				if err := l.usePrograms(ctx); err != nil {
+					return err
+				}
+			}
 		}
 		rate, err := l.measure(ctx, r)
 		if err != nil {
