@@ -90,6 +90,16 @@ func (ps pages) named(t *tree) (problems []string) {
 	return problems
 }
 
+// releasedAddresses are the pages that released programs, examples and alerts name. They must stay, whatever today's program prints.
+const releasedAddresses = `cluster/groups.md cluster/setup.md guides/buckets.md guides/containers.md guides/devices.md
+guides/drives.md guides/keys.md guides/mounts.md guides/nfs.md guides/outside.md guides/policies.md guides/upgrade.md guides/users.md
+guides/recovery.md#6-after-a-theft internals/formats.md internals/promises.md reference/config.md start/install.md
+guides/monitoring.md#a-certificate-expires guides/monitoring.md#a-copy-could-not-be-written-for-a-day
+guides/monitoring.md#a-copy-of-the-metadata-is-old guides/monitoring.md#a-drive-is-unreachable
+guides/monitoring.md#a-server-does-not-answer guides/monitoring.md#a-volume-is-full-or-will-be guides/monitoring.md#copies-are-missing
+guides/monitoring.md#damaged-copies guides/monitoring.md#data-cannot-be-read guides/monitoring.md#nothing-can-be-written
+guides/monitoring.md#something-else-needs-attention guides/monitoring.md#the-disk-of-the-metadata-is-nearly-full`
+
 // TestLinks follows the links between the pages of the manual, and to them from
 // what the program prints.
 func TestLinks(t *testing.T) {
@@ -120,6 +130,9 @@ func TestLinks(t *testing.T) {
 		report(t, ps.broken(name, texts[name], there))
 	}
 	report(t, ps.named(whole(t)))
+	for address := range strings.FieldsSeq(releasedAddresses) {
+		report(t, ps.broken("docs/a released version", "]("+address+")", there))
+	}
 }
 
 func TestLinksRule(t *testing.T) {
