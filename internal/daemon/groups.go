@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"cmp"
 	"context"
 	"encoding/hex"
 	"slices"
@@ -59,7 +58,10 @@ func (s *stack) openRoutes(ctx context.Context, _ datadir.Mode) error {
 	if err := s.groups.Open(ctx); err != nil { // group 0 must start on a full disk, too
 		s.store.Log.Error("further groups cannot reach other nodes until the next start", "err", err)
 	}
-	return cmp.Or(s.routes.Load(ctx), s.moves.Load(ctx))
+	if err := s.routes.Load(ctx); err != nil {
+		return err
+	}
+	return s.moves.Load(ctx)
 }
 
 // groupEndpoints are those of site replicas, routes and moves.

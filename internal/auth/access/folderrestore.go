@@ -227,7 +227,10 @@ func (r *folderRestore) mayRead(d *decision, path string, a *fsapi.Attr) error {
 	if object := objectmeta.Parse(record); a.Type != fsapi.TypeRegular || object.IsSSEC() { // a copy of its bytes would be useless
 		return cmp.Or(err, fsapi.Errorf(fsapi.NotPermitted, "only an administrator restores %s", path))
 	}
-	return cmp.Or(err, r.v.fs.Access(r.ctx, d.cred(r.c), a.Ino, mayRead))
+	if err != nil {
+		return err
+	}
+	return r.v.fs.Access(r.ctx, d.cred(r.c), a.Ino, mayRead)
 }
 
 // mayRestore checks the rights to an entry of the snapshot, then and now, and prepares the undo.

@@ -1,7 +1,6 @@
 package access
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	slashpath "path"
@@ -141,7 +140,10 @@ func (t Trash) MayPurge(ctx context.Context, e *Deleted) error {
 	if err != nil {
 		return err
 	}
-	return cmp.Or(t.MayPurgeAt(ctx, dir+"/"+slashpath.Base(e.Path), isDir), t.MayRestore(ctx, e, ""))
+	if err := t.MayPurgeAt(ctx, dir+"/"+slashpath.Base(e.Path), isDir); err != nil {
+		return err
+	}
+	return t.MayRestore(ctx, e, "")
 }
 
 // MayPurgeAt returns fsapi.Access unless path is in the user's own private folder and they may delete there. A

@@ -3,7 +3,6 @@ package meta
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -154,7 +153,10 @@ func splitsChunk(existing []fsapi.Extent, off, end int64) bool {
 // not marked, even though its last chunk is small.
 func (tx *Tx) markReplaced(ino fsapi.Ino, existing []fsapi.Extent, off, end int64, ext []fsapi.Extent) error {
 	if splitsChunk(existing, off, end) {
-		if err := errors.Join(tx.markFragmented(ino, max(off-1, 0)), tx.markFragmented(ino, end)); err != nil {
+		if err := tx.markFragmented(ino, max(off-1, 0)); err != nil {
+			return err
+		}
+		if err := tx.markFragmented(ino, end); err != nil {
 			return err
 		}
 	}

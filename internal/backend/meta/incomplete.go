@@ -274,7 +274,10 @@ func (x *Incomplete) RevertVolume(ctx context.Context, vol fsapi.VolumeID, now, 
 		w.Put(volKey(nil, tabVolume, vol), appendVolume(nil, &rec))
 		was, _, err := then.Get(receiving)
 		putOrDelete(w, receiving, bytes.Clone(was))
-		return errors.Join(err, reserveVolumeName(w, rec.Name, vol))
+		if err != nil {
+			return err
+		}
+		return reserveVolumeName(w, rec.Name, vol)
 	})
 	if err != nil {
 		return err
@@ -350,7 +353,9 @@ func (x *Incomplete) setContent(ctx context.Context, ino fsapi.Ino, old *Tx, was
 			break
 		}
 		off = list[len(list)-1].End()
-		err = errors.Join(err, x.importExtents(ctx, old.r, old.vol, list))
+		if err == nil {
+			err = x.importExtents(ctx, old.r, old.vol, list)
+		}
 		change(func(tx *Tx, in *Inode) error { return tx.SetExtents(in, list[0].Off, off, list) })
 	}
 	change(func(_ *Tx, in *Inode) error {

@@ -1,7 +1,6 @@
 package meta
 
 import (
-	"cmp"
 	"math"
 
 	"github.com/strakefs/strake/internal/backend/kv"
@@ -203,7 +202,10 @@ func (a *accountant) applyLedgerChange(in *Inode, was, now accountedState) error
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(a.chargeLedger(in, was, attrs, -1), a.chargeLedger(in, now, attrs, 1)); err != nil {
+	if err := a.chargeLedger(in, was, attrs, -1); err != nil {
+		return err
+	}
+	if err := a.chargeLedger(in, now, attrs, 1); err != nil {
 		return err
 	}
 	switch {
@@ -264,7 +266,10 @@ func (a *accountant) accountAttrs(in *Inode, was, now int64) error {
 		return err
 	}
 	setCounter(a.w, ledgerKey(nil, a.vol, ledgerInodeAttrs, uint64(in.Ino)), now)
-	return cmp.Or(a.chargeLedger(in, in.accounted, was, -1), a.chargeLedger(in, in.accounted, now, 1))
+	if err := a.chargeLedger(in, in.accounted, was, -1); err != nil {
+		return err
+	}
+	return a.chargeLedger(in, in.accounted, now, 1)
 }
 
 // attrBytes returns the total size of an inode's symlink target and xattr names and values, and the size of the xattr

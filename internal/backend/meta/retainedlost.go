@@ -1,7 +1,6 @@
 package meta
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -65,7 +64,10 @@ func RetainedLostByRestore(ctx context.Context, present, older kv.Engine) (loss 
 					return true, nil
 				}
 				err := s.compareRetained(ctx, now, &rec, &loss, func() (*Tx, error) { return was.newReadTx(rec.ID, then), nil })
-				return true, cmp.Or(err, s.compareLockedSnapshots(now, then, was.Ages(), &rec, &loss))
+				if err != nil {
+					return true, err
+				}
+				return true, s.compareLockedSnapshots(now, then, was.Ages(), &rec, &loss)
 			})
 		})
 	})

@@ -64,7 +64,10 @@ func Open(ctx context.Context, e kv.Engine, o Options) (*Store, error) {
 			return err
 		}
 		if ok {
-			return cmp.Or(checkFormat(key, v), s.startAges(w, &o))
+			if err := checkFormat(key, v); err != nil {
+				return err
+			}
+			return s.startAges(w, &o)
 		}
 		if err := checkEmpty(w); err != nil {
 			return err

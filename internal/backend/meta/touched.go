@@ -23,7 +23,10 @@ func OpenReadOnly(ctx context.Context, e kv.Engine, o Options) (*Store, error) {
 		case !ok:
 			return fsapi.Errorf(fsapi.NotExist, "there is no metadata yet")
 		}
-		return cmp.Or(checkFormat(key, v), s.startAges(r, &o))
+		if err := checkFormat(key, v); err != nil {
+			return err
+		}
+		return s.startAges(r, &o)
 	})
 	if err != nil {
 		return nil, err

@@ -124,7 +124,10 @@ func (tx *Tx) TrashDrop(ino fsapi.Ino) error {
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(tx.CheckMutable(in), unlistCopy(tx, in)); err != nil {
+	if err := tx.CheckMutable(in); err != nil {
+		return err
+	}
+	if err := unlistCopy(tx, in); err != nil {
 		return err
 	}
 	tx.key = trashKey(tx.key, tx.vol, in.deletedAt, in.Ino)
@@ -143,5 +146,8 @@ func (tx *Tx) RestoreTrash(ino fsapi.Ino, dir *Inode, name string) (*Inode, erro
 	if err != nil {
 		return nil, err
 	}
-	return in, cmp.Or(unlistCopy(tx, in), tx.Link(dir, name, in))
+	if err := unlistCopy(tx, in); err != nil {
+		return in, err
+	}
+	return in, tx.Link(dir, name, in)
 }

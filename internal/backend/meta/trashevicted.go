@@ -1,7 +1,6 @@
 package meta
 
 import (
-	"cmp"
 	"context"
 	"math"
 	"slices"
@@ -204,7 +203,10 @@ func LimitEvictions(ctx context.Context, s *Store, vol fsapi.VolumeID, limit int
 		})
 		return n, err
 	})
-	return cmp.Or(err, deleteEvictions(ctx, s, vol, prefixEnd(nil, evictedKeys(vol)), count-limit))
+	if err != nil {
+		return err
+	}
+	return deleteEvictions(ctx, s, vol, prefixEnd(nil, evictedKeys(vol)), count-limit)
 }
 
 // deleteEvictions deletes the first records below the key to, at most count. It writes nothing if there are none.

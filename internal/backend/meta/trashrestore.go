@@ -194,7 +194,10 @@ func (tx *Tx) RestoreEntry(e *TrashEntry, dir *Inode, name string, undo bool) (*
 	if err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(unlistCopy(tx, in), tx.Link(dir, name, in)); err != nil {
+	if err := unlistCopy(tx, in); err != nil {
+		return nil, err
+	}
+	if err := tx.Link(dir, name, in); err != nil {
 		return nil, err
 	}
 	if undo {

@@ -109,7 +109,10 @@ func hasUserManager() bool {
 
 // enable does what systemctl --user enable does.
 func enable(unit, link string) error {
-	if err := errors.Join(os.MkdirAll(filepath.Dir(link), 0o700), remove(link)); err != nil {
+	if err := os.MkdirAll(filepath.Dir(link), 0o700); err != nil {
+		return err
+	}
+	if err := remove(link); err != nil {
 		return err
 	}
 	return os.Symlink(unit, link)

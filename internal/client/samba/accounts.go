@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -206,7 +205,10 @@ func (s Samba) Remove(ctx context.Context) error {
 
 // lockMounts keeps other processes from changing the accounts and mounts.
 func lockMounts() (io.Closer, error) {
-	if err := errors.Join(os.MkdirAll(mountsDir, 0o711), os.Chmod(mountsDir, 0o711)); err != nil {
+	if err := os.MkdirAll(mountsDir, 0o711); err != nil {
+		return nil, err
+	}
+	if err := os.Chmod(mountsDir, 0o711); err != nil {
 		return nil, err
 	}
 	lock, err := osfs.OS{}.Lock(filepath.Join(mountsDir, ".lock"))

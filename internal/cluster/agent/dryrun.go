@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,7 +34,10 @@ type keyTrial struct {
 
 // dryRun tries what the start of a term needs.
 func dryRun(ctx context.Context, l *Agent) (out peer.DryRun) {
-	if err := cmp.Or(tryKeys(ctx, l), tryAuditLog(&l.Node)); err != nil {
+	if err := tryKeys(ctx, l); err != nil {
+		out.CannotLead = problem.OneLine(err)
+	}
+	if err := tryAuditLog(&l.Node); err != nil {
 		out.CannotLead = problem.OneLine(err)
 	}
 	if l.Config.Group == 0 {

@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -95,7 +94,10 @@ func Join(ctx context.Context, cfg config.Config, invite string) (out Joined, er
 func setGroupsAside(n *datadir.Node) error {
 	err := n.FS.RemoveAll(n.Dir.ClusterMap())
 	if groups := n.Dir.Groups(); err == nil && osfs.MayExist(n.FS, groups) {
-		err = cmp.Or(n.FS.Rename(groups, groups+".before-"+datadir.Timestamp(n.Clock.Now())), n.FS.SyncDir(n.Dir.Path))
+		err = n.FS.Rename(groups, groups+".before-"+datadir.Timestamp(n.Clock.Now()))
+		if err == nil {
+			err = n.FS.SyncDir(n.Dir.Path)
+		}
 	}
 	return fsapi.Wrap(fsapi.IO, err, "put the former groups of this machine aside")
 }

@@ -113,7 +113,10 @@ func FindSurvivors(ctx context.Context, cfg config.Config) (*Survivors, error) {
 // Vet returns a recovery.Vet that finds further survivors, and then calls judge.
 func (s *Survivors) Vet(judge func() error) func(context.Context, *meta.Store, []byte) error {
 	return func(ctx context.Context, m *meta.Store, storeKey []byte) error {
-		return cmp.Or(s.ask(ctx, m, storeKey), judge())
+		if err := s.ask(ctx, m, storeKey); err != nil {
+			return err
+		}
+		return judge()
 	}
 }
 

@@ -174,7 +174,10 @@ func forgetMetadata(n *datadir.Node, aside bool) error {
 		if err := keepEarlierRetirement(n, before, paths); err != nil {
 			return fsapi.Wrap(fsapi.IO, err, "put "+before+" aside")
 		}
-		if err := errors.Join(osfs.MkdirSynced(n.FS, before, 0o700), datadir.CopyPassword(n, before)); err != nil {
+		if err := osfs.MkdirSynced(n.FS, before, 0o700); err != nil {
+			return fsapi.Wrap(fsapi.IO, err, "make "+before)
+		}
+		if err := datadir.CopyPassword(n, before); err != nil {
 			return fsapi.Wrap(fsapi.IO, err, "make "+before)
 		}
 	}
@@ -186,7 +189,10 @@ func forgetMetadata(n *datadir.Node, aside bool) error {
 			err = n.FS.RemoveAll(path)
 		}
 		if err == nil {
-			err = errors.Join(n.FS.SyncDir(filepath.Dir(path)), n.KeyAgent.ForgetPassword(n.Dir))
+			err = n.FS.SyncDir(filepath.Dir(path))
+		}
+		if err == nil { // a keyring that a crash brings back needs its password
+			err = n.KeyAgent.ForgetPassword(n.Dir)
 		}
 		if err != nil {
 			return fsapi.Wrap(fsapi.IO, err, "put "+path+" aside")
@@ -200,7 +206,10 @@ func forgetMetadata(n *datadir.Node, aside bool) error {
 func keepEarlierRetirement(n *datadir.Node, dir string, paths []string) error {
 	for _, path := range paths {
 		if osfs.MayExist(n.FS, path) && osfs.MayExist(n.FS, filepath.Join(dir, filepath.Base(path))) {
-			return errors.Join(n.FS.Rename(dir, dir+"-"+datadir.Timestamp(n.Clock.Now())), n.FS.SyncDir(n.Dir.Path))
+			if err := n.FS.Rename(dir, dir+"-"+datadir.Timestamp(n.Clock.Now())); err != nil {
+				return err
+			}
+			return n.FS.SyncDir(n.Dir.Path)
 		}
 	}
 	return nil

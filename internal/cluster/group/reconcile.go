@@ -66,7 +66,9 @@ func (gs *Groups) Run(ctx context.Context) error {
 func (gs *Groups) ReconcileAll(ctx context.Context, always bool) ([]Record, error) {
 	gs.polling.Lock()
 	defer gs.polling.Unlock()
-	unpublished := cmp.Or(gs.adopt(ctx), gs.Publish(ctx))
+	adoptErr := gs.adopt(ctx)
+	publishErr := gs.Publish(ctx) // the known groups need their map regardless
+	unpublished := cmp.Or(adoptErr, publishErr)
 	recs, err := gs.records(ctx)
 	peer.Each(recs, func(r Record) { gs.reconcile(ctx, &r, always, unpublished) })
 	return recs, err
@@ -169,7 +171,8 @@ func (gs *Groups) converge(ctx context.Context, r *Record, st *State, parts map[
 	founder := parts[member.NodeID(r.Founder)]
 	switch want := m.Group(r.Number).Want; {
 	case m == nil:
-		return cmp.Or(st.Err, gs.syncAdminStates(ctx, r, st))
+		syncErr := gs.syncAdminStates(ctx, r, st)
+		return cmp.Or(st.Err, syncErr)
 	case !r.Settled && gs.o.Nodes.Member(member.NodeID(r.Founder)).Name == "":
 		return fsapi.Errorf(fsapi.NotExist, "the node that should create it is gone: run 'strake cluster group remove %d', and add another", r.Number)
 	case !r.Settled && founder.Error != "":

@@ -2,7 +2,6 @@ package move
 
 import (
 	"context"
-	"errors"
 
 	"golang.org/x/sync/errgroup"
 
@@ -60,7 +59,10 @@ func (u sessionMover) check(ctx context.Context, req api.ReplicationUsers) (out 
 	if err != nil {
 		return out, err
 	}
-	if err := errors.Join(u.refuseMounted(req.Volume), v.RaiseFence(ctx, u.o.Meta, req.Fence)); err != nil {
+	if err := v.RaiseFence(ctx, u.o.Meta, req.Fence); err != nil {
+		return out, err
+	}
+	if err := u.refuseMounted(req.Volume); err != nil {
 		return out, err
 	}
 	return out, v.RefuseUsers(ctx, srv, req.To)

@@ -113,7 +113,10 @@ func (m *move) copy(ctx context.Context) (caughtUp bool, err error) {
 	case r.State == api.ReplicaPromoting: // finish the promotion; the next step follows again
 		return false, do(ctx, to, apiv1.PromoteReplica, api.ReplicaPromote{Volume: rec.Target, Force: true})
 	case rec.History && !r.WithHistory: // a leader of an earlier release left the trash out
-		return false, errors.Join(to.delete(ctx), from.forget(ctx, rec.replicaName()))
+		if err := to.delete(ctx); err != nil {
+			return false, err
+		}
+		return false, from.forget(ctx, rec.replicaName())
 	case r.Error != "":
 		return false, fsapi.Errorf(fsapi.NoDevice, "%s", r.Error)
 	case r.LagSeconds == nil || *r.LagSeconds > maxSwitchLag:

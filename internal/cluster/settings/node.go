@@ -98,7 +98,10 @@ func (x *Node) cache(s peer.Settings) error {
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
-		return errors.Join(x.fs.Remove(x.path), x.fs.SyncDir(filepath.Dir(x.path)))
+		if err := x.fs.Remove(x.path); err != nil {
+			return err
+		}
+		return x.fs.SyncDir(filepath.Dir(x.path))
 	}
 	b, err := json.Marshal(s)
 	if err != nil || slices.Equal(b, ditto.Unseal(there)) {

@@ -95,7 +95,10 @@ func (u *upload) cloneCurrent(f vfs.File) error {
 		if !errors.Is(err, fsapi.Stale) {
 			return err
 		}
-		if err := errors.Join(u.checkExisting(), f.Truncate(u.ctx, 0)); err != nil {
+		if err := u.checkExisting(); err != nil {
+			return err
+		}
+		if err := f.Truncate(u.ctx, 0); err != nil {
 			return err
 		}
 		if !u.replaces {

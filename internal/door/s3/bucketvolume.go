@@ -70,7 +70,10 @@ func deleteBucketVolume(q *request) error {
 		return err
 	}
 	defer done()
-	if err := errors.Join(q.reloadBucket(), requireNoFiles(q)); err != nil {
+	if err := q.reloadBucket(); err != nil {
+		return err
+	}
+	if err := requireNoFiles(q); err != nil {
 		return err
 	}
 	q.ctx = context.WithoutCancel(q.ctx)

@@ -1,7 +1,6 @@
 package session
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"runtime/debug"
@@ -234,7 +233,10 @@ func (s *session) awaitGrace(ctx context.Context, spec *callSpec, c *rpc.Call) e
 	if restart.ended() && arrival.ended() || spec.isReclaim != nil && spec.isReclaim(c.Head) || !spec.mutates && s.isSucceeding() {
 		return nil
 	}
-	return cmp.Or(s.srv.awaitGraceEnd(ctx, restart), s.srv.awaitGraceEnd(ctx, s.srv.startMoveGrace(s.volState)))
+	if err := s.srv.awaitGraceEnd(ctx, restart); err != nil {
+		return err
+	}
+	return s.srv.awaitGraceEnd(ctx, s.srv.startMoveGrace(s.volState))
 }
 
 var (

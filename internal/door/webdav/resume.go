@@ -85,5 +85,6 @@ func (t *transfer) mergeEntry(from fsapi.Ino, e *fsapi.Dirent, to fsapi.Ino) err
 	if _, err = t.copier.Copy(t.ctx, from, e, to, temp); err == nil {
 		err = fs.Rename(t.ctx, cred, to, temp, to, e.Name, flags)
 	}
-	return cmp.Or(err, fs.Discard(t.ctx, cred, to, temp)) // a rename between hard links of one file leaves both
+	discardErr := fs.Discard(t.ctx, cred, to, temp) // a rename between hard links of one file leaves both
+	return cmp.Or(err, discardErr)
 }

@@ -104,7 +104,7 @@ func (h *Drives) RetainedOn(
 		segments[s.ID] = true
 		return true
 	})
-	err = cmp.Or(err, h.upkeep.EachFileUnderRetention(ctx, ids, segments, func(f meta.AffectedFile, canRead bool) bool {
+	retainedErr := h.upkeep.EachFileUnderRetention(ctx, ids, segments, func(f meta.AffectedFile, canRead bool) bool {
 		list := &lost
 		if canRead {
 			list = &readable
@@ -113,7 +113,8 @@ func (h *Drives) RetainedOn(
 			list.Files = append(list.Files, lostFile(&f))
 		}
 		return !readable.More
-	}))
+	})
+	err = cmp.Or(err, retainedErr)
 	answers := func(id fsapi.DriveID) bool {
 		_, err := h.drives.Capacity(ctx, id)
 		return err == nil

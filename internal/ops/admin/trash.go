@@ -130,7 +130,10 @@ func (h *trashAdmin) restoreOwn(ctx context.Context, req api.TrashRestore, q loc
 		if e.Attr.Type == fsapi.TypeDirectory {
 			return fsapi.Errorf(fsapi.Exist, "a folder comes back to where it was, and /%s exists: rename that first", e.Path)
 		}
-		return cmp.Or(view.May(ctx, to, false, access.PutObject), access.TrashOf(view).MayRestore(ctx, deleted(ctx, v, e), to))
+		if err := view.May(ctx, to, false, access.PutObject); err != nil {
+			return err
+		}
+		return access.TrashOf(view).MayRestore(ctx, deleted(ctx, v, e), to)
 	}
 	q.Authorize = func(e *local.TrashEntry) error {
 		if e == nil || access.TrashOf(view).MayRestore(ctx, deleted(ctx, v, e), q.To) != nil {

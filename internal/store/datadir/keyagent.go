@@ -177,7 +177,10 @@ func CopyPassword(n *Node, to string) error {
 	if !n.Dir.hasKeys() || passwordElsewhere(&Node{Config: n.Config, Dir: from}) != nil {
 		return nil
 	}
-	return errors.Join(err, Layout{Path: to}.WritePassword(n.FS, StoredPassword{Disk: p.Disk}))
+	if err != nil {
+		return err
+	}
+	return Layout{Path: to}.WritePassword(n.FS, StoredPassword{Disk: p.Disk})
 }
 
 // PasswordDir returns the directory whose Layout.Password opens n's keyring.

@@ -231,7 +231,10 @@ func overwriteAndRemove(fs osfs.FS, path string) error {
 			return err
 		}
 	}
-	return errors.Join(fs.Remove(path), fs.SyncDir(filepath.Dir(path)))
+	if err := fs.Remove(path); err != nil {
+		return err
+	}
+	return fs.SyncDir(filepath.Dir(path))
 }
 
 // Unlock gives a protected data directory its password, whether or not its server runs. fsapi.Unauthorized if that

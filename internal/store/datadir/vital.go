@@ -173,7 +173,10 @@ func (v vitalFS) Rename(from, to string) error {
 		if err := v.FS.Rename(from, to); err != nil {
 			return err
 		}
-		return errors.Join(v.SyncDir(filepath.Dir(to)), f.Remove())
+		if err := v.SyncDir(filepath.Dir(to)); err != nil {
+			return err
+		}
+		return f.Remove()
 	}
 	return v.FS.Rename(from, to)
 }

@@ -70,7 +70,10 @@ func (m *Manager) Forget(ctx context.Context, id fsapi.DriveID) (api.Drive, erro
 	defer m.changing.Unlock()
 	defer m.Table.Set.Withhold(id)()
 	rec, _ := m.Table.Record(id)
-	if err := errors.Join(m.entries.remove(ctx, id), m.Table.Sharing.putTombstone(ctx, rec)); err != nil {
+	if err := m.entries.remove(ctx, id); err != nil {
+		return api.Drive{}, err
+	}
+	if err := m.Table.Sharing.putTombstone(ctx, rec); err != nil {
 		return api.Drive{}, err
 	}
 	if err := m.o.Meta.DeleteDrive(ctx, id); err != nil {

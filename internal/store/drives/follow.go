@@ -365,7 +365,10 @@ func (p *followPass) add(ctx context.Context, d Spec) error {
 	if err = p.link(ctx, id, d.ID); err == nil && p.m.Table.Kind(id) == KindNode {
 		_, err = p.m.upkeep.Runner.Start(ctx, upkeep.JobSpread, nil, true) // otherwise it runs once a day
 	}
-	return cmp.Or(err, p.followState(ctx, p.partOf(d.ID), d))
+	if err != nil {
+		return err
+	}
+	return p.followState(ctx, p.partOf(d.ID), d)
 }
 
 // driveAt returns the drive at the place of a record, and writes nothing there.

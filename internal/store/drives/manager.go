@@ -2,7 +2,6 @@ package drives
 
 import (
 	"context"
-	"errors"
 	"path/filepath"
 	"sync"
 	"time"
@@ -162,7 +161,10 @@ func (m *Manager) Open(ctx context.Context, mode datadir.Mode) error {
 		}
 	}
 	if !guard.ReadOnly() {
-		if err := errors.Join(guard.recordLoad(ctx, recs), guard.ledger.Opened(ctx)); err != nil {
+		if err := guard.recordLoad(ctx, recs); err != nil {
+			return err
+		}
+		if err := guard.ledger.Opened(ctx); err != nil {
 			return err
 		}
 	}

@@ -536,7 +536,10 @@ func (m *Manager) release(ctx context.Context, rec meta.DriveRecord) error {
 	if err := m.releasePlace(ctx, rec); err != nil {
 		return err
 	}
-	return errors.Join(m.claims.drop(ctx, rec.ID), m.Table.Guard.ledger.Forget(ctx, rec.ID))
+	if err := m.claims.drop(ctx, rec.ID); err != nil {
+		return err
+	}
+	return m.Table.Guard.ledger.Forget(ctx, rec.ID)
 }
 
 func (m *Manager) releasePlace(ctx context.Context, rec meta.DriveRecord) error {

@@ -554,8 +554,8 @@ func (r *rebuild) saveKeyring(ctx context.Context) error {
 		from = r.visible.drives()
 	}
 	err := drives.MergeKeyring(ctx, &r.Node, from, datadir.RestoredMetadata)
-	if len(r.backups) > 0 { // a backup may have the highest epoch, and yet lack keys of the drives
-		err = errors.Join(err, drives.MergeKeyring(ctx, &r.Node, slices.Concat(r.backups, r.finder.drives()), datadir.RestoredMetadata))
+	if err == nil && len(r.backups) > 0 { // a backup may have the highest epoch, and yet lack keys of the drives
+		err = drives.MergeKeyring(ctx, &r.Node, slices.Concat(r.backups, r.finder.drives()), datadir.RestoredMetadata)
 	}
 	for _, other := range [][]byte{r.origin.keyring, r.regained} {
 		if err == nil && other != nil {

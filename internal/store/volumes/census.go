@@ -253,7 +253,9 @@ func (c *spaceCounter) recount(ctx context.Context) (err error) {
 	if err == nil {
 		err = c.updating.run(ctx, nil, func(ctx context.Context) error {
 			c.census, n.changed = n, map[fsapi.SegmentID]int64{}
-			return cmp.Or(o.Upkeep.Space.SetNeeded(ctx, n.needed, true), c.update(ctx))
+			setErr := o.Upkeep.Space.SetNeeded(ctx, n.needed, true)
+			updateErr := c.update(ctx) // the new census is in use either way
+			return cmp.Or(setErr, updateErr)
 		})
 	}
 	c.mu.Lock()

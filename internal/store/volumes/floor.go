@@ -246,10 +246,11 @@ func (s *Space) eachNewest(ctx context.Context, vols []*Volume, fn func(fsapi.Vo
 	for more := true; more && err == nil; {
 		cursors = slices.DeleteFunc(cursors, func(c *cursor) bool {
 			if len(c.page) == 0 {
-				err = cmp.Or(err, ctx.Err(), IgnoreNotExist(s.o.Meta.View(ctx, c.vol, func(tx *meta.Tx) (err error) {
+				readErr := s.o.Meta.View(ctx, c.vol, func(tx *meta.Tx) (err error) {
 					c.page, err = c.finder.Older(tx, &c.at)
 					return err
-				})))
+				})
+				err = cmp.Or(err, ctx.Err(), IgnoreNotExist(readErr))
 			}
 			return len(c.page) == 0
 		})

@@ -188,8 +188,10 @@ func (s *Space) freeTrashBeyond(ctx context.Context, sh *shortage, vols []*Volum
 	}
 	for v, list := range chosen {
 		n, failed := local.Deleted{FS: v.Local}.PurgeWhole(ctx, list, floor.scale.weigh(ctx))
-		if err = cmp.Or(err, failed); n > 0 {
-			freed, err = true, cmp.Or(err, s.noteTrash(ctx, v, n))
+		err = cmp.Or(err, failed)
+		if n > 0 { // the owner must learn of a partial purge, too
+			noteErr := s.noteTrash(ctx, v, n)
+			freed, err = true, cmp.Or(err, noteErr)
 		}
 	}
 	return freed, err
@@ -224,7 +226,8 @@ func (q *quotaPurger) purge(ctx context.Context, amount, limit int64, dryRun boo
 			weigh = func(*meta.TrashedInode) (float64, error) { return floorDivisor / float64(limit), nil }
 		}
 		n, err := local.Deleted{FS: v.Local}.PurgeWhole(ctx, list, weigh)
-		return cmp.Or(err, s.noteTrash(ctx, v, n))
+		noteErr := s.noteTrash(ctx, v, n) // the owner must learn of a partial purge, too
+		return cmp.Or(err, noteErr)
 	})
 	if errors.Is(err, errExhausted) || errors.Is(err, fsapi.Busy) {
 		return false, nil
@@ -406,7 +409,10 @@ func (s *Space) snapshotProblems(ctx context.Context, v *Volume, schedule *Sched
 func (s *Space) isShort(ctx context.Context, v *Volume) (free int64, short bool, err error) {
 	ds := s.o.Drives
 	_, p, err := v.Local.EffectivePolicy(ctx, fsapi.RootIno)
-	if err = cmp.Or(err, ds.RefreshCapacity(ctx, ds.Awake())); err != nil {
+	if err != nil {
+		return 0, false, err
+	}
+	if err := ds.RefreshCapacity(ctx, ds.Awake()); err != nil {
 		return 0, false, err
 	}
 	f, err := drives.NewForecast(ctx, ds, p.Copies)

@@ -359,7 +359,8 @@ func (s *Space) freeForPendingCopy(ctx context.Context) {
 				}
 				break
 			}
-			err = cmp.Or(err, s.roundUnlessFutile(ctx, local.RoomRequest{Copies: seg.Want, Need: seg.Size}))
+			roundErr := s.roundUnlessFutile(ctx, local.RoomRequest{Copies: seg.Want, Need: seg.Size})
+			err = cmp.Or(err, roundErr)
 		}
 		return err
 	})

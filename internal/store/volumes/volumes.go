@@ -413,7 +413,10 @@ func (vs *Table) Delete(ctx context.Context, name string) error {
 		}
 		return vs.CloseMoved(ctx, v)
 	}
-	if err := errors.Join(vs.o.OnDelete(ctx, v), vs.endSessions(ctx, v)); err != nil {
+	if err := vs.o.OnDelete(ctx, v); err != nil {
+		return err
+	}
+	if err := vs.endSessions(ctx, v); err != nil {
 		return err
 	}
 	vs.remove(name)

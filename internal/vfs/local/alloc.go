@@ -1,7 +1,6 @@
 package local
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/strakefs/strake/internal/backend/meta"
@@ -54,7 +53,13 @@ func (f *file) tryAllocate(ctx context.Context, op allocOperation, r *extentEdit
 	fs, n := f.fs, f.n
 	n.io.Lock()
 	defer n.io.Unlock()
-	if err := cmp.Or(f.version.check(ctx, fs, &f.cred, n), fs.checkContentChange(ctx, &f.cred, n, op.change), fs.syncOtherSessionLocked(ctx, n, f.cred.Call.Session)); err != nil {
+	if err := f.version.check(ctx, fs, &f.cred, n); err != nil {
+		return err
+	}
+	if err := fs.checkContentChange(ctx, &f.cred, n, op.change); err != nil {
+		return err
+	}
+	if err := fs.syncOtherSessionLocked(ctx, n, f.cred.Call.Session); err != nil {
 		return err
 	}
 	if op.check != nil {

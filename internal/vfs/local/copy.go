@@ -1,7 +1,6 @@
 package local
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -119,7 +118,13 @@ func (f *file) cloneExtents(ctx context.Context, s *cloneSource, off, dstOff, le
 	if err := f.checkUsable(vfs.OpenWrite); err != nil || length <= 0 {
 		return 0, err
 	}
-	if err := cmp.Or(f.version.check(fs.ctx, fs, &f.cred, f.n), fs.checkContentChange(fs.ctx, &f.cred, f.n, diskWrite), fs.syncOtherSessionLocked(ctx, f.n, f.cred.Call.Session)); err != nil {
+	if err := f.version.check(fs.ctx, fs, &f.cred, f.n); err != nil {
+		return 0, err
+	}
+	if err := fs.checkContentChange(fs.ctx, &f.cred, f.n, diskWrite); err != nil {
+		return 0, err
+	}
+	if err := fs.syncOtherSessionLocked(ctx, f.n, f.cred.Call.Session); err != nil {
 		return 0, err
 	}
 	if err := fs.writeback.dropPrivilegesBeforeWrite(&f.cred, f.n); err != nil {

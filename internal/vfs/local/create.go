@@ -221,7 +221,10 @@ func (x *txOp) create(dir *meta.Inode, name string, nn vfs.NewNode, ino fsapi.In
 		return nil, err
 	}
 	x.notifyCreate(dir, name, in)
-	return in, cmp.Or(x.scheduleRetention(dir, in), x.versions.scheduleRetention(dir, name, in))
+	if err := x.scheduleRetention(dir, in); err != nil {
+		return in, err
+	}
+	return in, x.versions.scheduleRetention(dir, name, in)
 }
 
 // mayAddEntry checks that name is unused and that the caller may add it, in this order, as Linux does. It reports
@@ -350,5 +353,8 @@ func (x *txOp) link(from linkName, in, to *meta.Inode, name string) error {
 		return errNoLinks(in.Ino)
 	}
 	x.notifyCreate(to, name, in)
-	return cmp.Or(x.tx.Link(to, name, in), x.versions.scheduleRetention(to, name, in))
+	if err := x.tx.Link(to, name, in); err != nil {
+		return err
+	}
+	return x.versions.scheduleRetention(to, name, in)
 }

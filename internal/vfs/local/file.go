@@ -1,7 +1,6 @@
 package local
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
@@ -174,7 +173,10 @@ func (fs *FS) checkOpen(ctx context.Context, c *fsapi.Cred, n *node, flags vfs.O
 		if flags&vfs.OpenTrunc != 0 {
 			change = diskReplace
 		}
-		if err := cmp.Or(fs.checkContentChange(ctx, c, n, change), checkNotHistory(ctx, fs, c, n)); err != nil {
+		if err := fs.checkContentChange(ctx, c, n, change); err != nil {
+			return err
+		}
+		if err := checkNotHistory(ctx, fs, c, n); err != nil {
 			return err
 		}
 	}
@@ -313,7 +315,10 @@ func (f *file) writePart(ctx context.Context, c *fsapi.Cred, p []byte, off int64
 	unaffected := f.stableReadersUnaffectedBy(ctx, p, off)
 	n.io.RLock()
 	defer n.io.RUnlock()
-	if err := cmp.Or(f.version.check(ctx, fs, c, n), fs.checkContentChange(ctx, c, n, diskWrite)); err != nil {
+	if err := f.version.check(ctx, fs, c, n); err != nil {
+		return 0, 0, err
+	}
+	if err := fs.checkContentChange(ctx, c, n, diskWrite); err != nil {
 		return 0, 0, err
 	}
 	if err := fs.writeback.dropPrivilegesBeforeWrite(c, n); err != nil {

@@ -85,7 +85,8 @@ func (fs *FS) RefreshAll(ctx context.Context) error {
 		n.ns.Lock()
 		fs.names.invalidateAllEntries(n)
 		n.ns.Unlock()
-		err = cmp.Or(err, fs.reloadInode(ctx, n.ino))
+		reloadErr := fs.reloadInode(ctx, n.ino)
+		err = cmp.Or(err, reloadErr)
 	})
 	if err != nil {
 		return err

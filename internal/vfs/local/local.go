@@ -107,7 +107,8 @@ func (fs *FS) Close(ctx context.Context) error {
 			err = errors.Join(err, logErr)
 		}
 		fs.reclaimer.orphans.dropAll(&fs.reclaimer)
-		err = cmp.Or(err, fs.o.Meta.Sync(ctx))
+		syncErr := fs.o.Meta.Sync(ctx) // for the files that were flushed
+		err = cmp.Or(err, syncErr)
 	}
 	fs.tasks.Wait()
 	fs.cancel()

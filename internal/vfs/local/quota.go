@@ -243,7 +243,9 @@ func (adm *admission) appendLimits(ctx context.Context, list []*quotaLimit, c *f
 	}
 	err, owners := add(adm.quotaOf(ctx, n)), ownersOf(new(n.attr()))
 	for _, o := range [...]fsapi.Owner{owners[0], owners[1], {ID: c.Uid}, {Group: true, ID: c.Gid}} {
-		err = cmp.Or(err, add(adm.ownerLimit(ctx, o)))
+		if err == nil {
+			err = add(adm.ownerLimit(ctx, o))
+		}
 	}
 	return list, err
 }

@@ -206,7 +206,10 @@ func (x *txOp) renameEntry(dir *meta.Inode, name string, in, to *meta.Inode, toN
 func (x *txOp) exchange(dir *meta.Inode, name string, in, to *meta.Inode, toName string, other *meta.Inode) error {
 	first, errFirst := x.versions.exchangeAffectsVersions(dir, name, in, other)
 	second, errSecond := x.versions.exchangeAffectsVersions(to, toName, other, in)
-	if err := cmp.Or(errFirst, errSecond, x.flushBeforeRename(to, other, dir, false)); err != nil {
+	if err := cmp.Or(errFirst, errSecond); err != nil {
+		return err
+	}
+	if err := x.flushBeforeRename(to, other, dir, false); err != nil {
 		return err
 	}
 	if first || second {

@@ -152,7 +152,13 @@ func (x *txOp) replaceFile(k objectKey, dir *meta.Inode, name string, old *meta.
 	r.ino = in.Ino                                // finishReplace has nothing left to do
 	in.Mtime, in.Skew = before.Mtime, before.Skew // the content stamp moves on from the old one, so inherited checksums never match
 	x.notifyCreate(dir, name, in)
-	return in, cmp.Or(meta.InheritFormerNames(x.tx, in, old), r.copyTo(x.tx, in), x.scheduleRetention(dir, in))
+	if err := meta.InheritFormerNames(x.tx, in, old); err != nil {
+		return in, err
+	}
+	if err := r.copyTo(x.tx, in); err != nil {
+		return in, err
+	}
+	return in, x.scheduleRetention(dir, in)
 }
 
 // allowOverdraft exempts a replaced file from the volume's quota for the rest of the batch.

@@ -1,7 +1,6 @@
 package local
 
 import (
-	"cmp"
 	"context"
 	"strings"
 	"time"
@@ -70,7 +69,10 @@ func (fs *FS) setRetention(ctx context.Context, c *fsapi.Cred, n *node, override
 	}
 	err := fs.awaitStorage(ctx, writeCall, func(ctx context.Context) error {
 		n.io.Lock()
-		err := cmp.Or(fs.syncOtherSessionLocked(ctx, n, c.Call.Session), flushInterruptibly(ctx, &fs.writeback, n))
+		err := fs.syncOtherSessionLocked(ctx, n, c.Call.Session)
+		if err == nil {
+			err = flushInterruptibly(ctx, &fs.writeback, n)
+		}
 		if err != nil {
 			n.io.Unlock()
 		}

@@ -1,7 +1,6 @@
 package local
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -150,7 +149,9 @@ func (fs *FS) DiffSnapshots(ctx context.Context, from, to string, fn func(Differ
 		if b.ID <= a.ID {
 			return fsapi.Errorf(fsapi.Invalid, "snapshot %q is not newer than %q: give the older one first", to, from)
 		}
-	} else if err := cmp.Or(fs.leases.recallAll(ctx, nil), fs.writeback.flushVolume()); err != nil { // include dirty data
+	} else if err := fs.leases.recallAll(ctx, nil); err != nil {
+		return err
+	} else if err := fs.writeback.flushVolume(); err != nil { // include dirty data
 		return err
 	}
 	return fs.o.Meta.Diff(ctx, fs.vol, a.ID, b.ID, fn)

@@ -1,7 +1,6 @@
 package local
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -143,7 +142,10 @@ func (fs *FS) tryStageWrite(ctx context.Context, c *fsapi.Cred, n *node, g *vers
 	}
 	n.io.RLock()
 	defer n.io.RUnlock()
-	if err := cmp.Or(g.check(ctx, fs, c, n), fs.checkContentChange(ctx, c, n, diskWrite)); err != nil {
+	if err := g.check(ctx, fs, c, n); err != nil {
+		return 0, false, err
+	}
+	if err := fs.checkContentChange(ctx, c, n, diskWrite); err != nil {
 		return 0, false, err
 	}
 	if err := fs.writeback.dropPrivilegesBeforeWrite(c, n); err != nil {

@@ -33,7 +33,7 @@ func keepBeforeTruncate(ctx context.Context, fs *FS, c *fsapi.Cred, n *node, siz
 	if err != nil || string(keeps) != "trash" {
 		return err
 	}
-	if cmp.Or(fs.checkContentChange(ctx, c, n, diskReplace), checkNotHistory(ctx, fs, c, n)) != nil {
+	if fs.checkContentChange(ctx, c, n, diskReplace) != nil || checkNotHistory(ctx, fs, c, n) != nil {
 		return nil // the truncation reports it
 	}
 	var copies []TrashEntry
@@ -111,7 +111,13 @@ func cloneToTrash(x *txOp, in *meta.Inode, truncated bool) error {
 		u := x.m.use(clone.Ino)
 		u.inodeState = inodeState{in: clone, created: true, replaced: true}
 		allowOverdraft(x, clone)
-		return cmp.Or(x.versions.copyXattrs(in, clone), x.versions.copyPolicy(in, clone), x.chargeTrash(u, clone))
+		if err := x.versions.copyXattrs(in, clone); err != nil {
+			return err
+		}
+		if err := x.versions.copyPolicy(in, clone); err != nil {
+			return err
+		}
+		return x.chargeTrash(u, clone)
 	})
 }
 

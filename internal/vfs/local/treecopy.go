@@ -429,7 +429,10 @@ func (t *treeCopy) createCopy(ctx context.Context, dir fsapi.Ino, name string, i
 				err = x.versions.scheduleRetention(parent, name, created)
 			}
 		}
-		return cmp.Or(err, x.tx.SetInode(created))
+		if err != nil {
+			return err
+		}
+		return x.tx.SetInode(created)
 	})
 	return ino, err
 }
@@ -526,7 +529,10 @@ func (t *treeCopy) tryUpdateFile(ctx context.Context, n *node, g *versionGuard, 
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(t.fs.syncOtherSessionLocked(ctx, n, t.c.Call.Session), flushInterruptibly(ctx, &t.fs.writeback, n)); err != nil {
+	if err := t.fs.syncOtherSessionLocked(ctx, n, t.c.Call.Session); err != nil {
+		return err
+	}
+	if err := flushInterruptibly(ctx, &t.fs.writeback, n); err != nil {
 		return err
 	}
 	changed := false

@@ -172,7 +172,8 @@ func (tr *trashRestorer) loadPlans(v *volume) (list []undeletePlan, err error) {
 		return true
 	})
 	for name, p := range lost {
-		err = cmp.Or(err, v.o.Meta.PutSettingJSON(v.ctx, name, p))
+		putErr := v.o.Meta.PutSettingJSON(v.ctx, name, p)
+		err = cmp.Or(err, putErr)
 	}
 	return list, err
 }
@@ -414,7 +415,8 @@ func (tr *trashRestorer) startPlan(ctx context.Context, fs *FS, p *undeletePlan,
 	if untouched, _ := fs.isTrashed(p.Top); err != nil && (p.Dir == 0 || !untouched) { // if unknown, keep the plan
 		return Undeleted{}, fsapi.Wrap(fsapi.KindOf(err), err, fmt.Sprintf("%s was partly restored; the rest follows when possible", p.Path))
 	}
-	return p.result(), cmp.Or(err, tr.deletePlan(fs.ctx, fs, p))
+	deleteErr := tr.deletePlan(fs.ctx, fs, p) // it has finished, or has changed nothing
+	return p.result(), cmp.Or(err, deleteErr)
 }
 
 // dirMtime returns a directory's modification time, or zero if it cannot be read.
@@ -677,6 +679,12 @@ func (fs *FS) relink(ctx context.Context, c *fsapi.Cred, n *node, dir fsapi.Ino,
 			_, err = attach(x.tx, parent)
 		}
 		// A file leaves the retention queue if its grace period ends in the trash.
-		return cmp.Or(err, x.scheduleRetention(parent, in), x.versions.scheduleRetention(parent, name, in))
+		if err != nil {
+			return err
+		}
+		if err := x.scheduleRetention(parent, in); err != nil {
+			return err
+		}
+		return x.versions.scheduleRetention(parent, name, in)
 	})
 }

@@ -1,7 +1,6 @@
 package local
 
 import (
-	"cmp"
 	"crypto/rand"
 	"strings"
 
@@ -35,7 +34,10 @@ func (v *versionTx) mkdirLike(dir *meta.Inode, name string, like *meta.Inode, ma
 	if err != nil || mark == 0 {
 		return in, err
 	}
-	return in, cmp.Or(v.copyXattrs(like, in, vfs.KeyXattr), v.copyPolicy(like, in))
+	if err := v.copyXattrs(like, in, vfs.KeyXattr); err != nil {
+		return in, err
+	}
+	return in, v.copyPolicy(like, in)
 }
 
 func (v *versionTx) moveEntry(from *meta.Inode, name string, to *meta.Inode) error {
@@ -159,7 +161,10 @@ func (v *versionTx) reviveDirs(dirs []*meta.Inode) error {
 			return err
 		}
 		parent.Mtime, parent.Ctime = v.txOp.tx.Now(), v.txOp.tx.Now() // so that clients notice the new name
-		if err := cmp.Or(v.txOp.tx.SetInode(in), v.txOp.tx.SetInode(parent)); err != nil {
+		if err := v.txOp.tx.SetInode(in); err != nil {
+			return err
+		}
+		if err := v.txOp.tx.SetInode(parent); err != nil {
 			return err
 		}
 	}

@@ -1,8 +1,6 @@
 package local
 
 import (
-	"cmp"
-
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
@@ -260,7 +258,10 @@ func (v *versionTx) createLike(dir *meta.Inode, name string, like *meta.Inode) (
 		return nil, err
 	}
 	v.txOp.notify(fsapi.Change{Kind: fsapi.ChangeCreate, Ino: in.Ino, Dir: dir.Ino, Name: name, Type: in.Type})
-	return in, cmp.Or(v.copyXattrs(like, in), v.copyPolicy(like, in))
+	if err := v.copyXattrs(like, in); err != nil {
+		return in, err
+	}
+	return in, v.copyPolicy(like, in)
 }
 
 // cloneContent is createLike for a file that shares the extents of in. Beyond maxClonedExtents it needs mayStage.
@@ -297,13 +298,19 @@ func (v *versionTx) cloneVersion(in, dir *meta.Inode, name string, mayStage bool
 	}
 	if !rec.HasStamp() && in.Flags&meta.HasRetention == 0 { // a mount wrote it, and its retention has not begun
 		z, err := v.zoneOf(dir)
-		if err := cmp.Or(err, z.scheduleRetention(v.txOp.tx, v.txOp.m.fs.o.Meta, created)); err != nil {
+		if err != nil {
+			return err
+		}
+		if err := z.scheduleRetention(v.txOp.tx, v.txOp.m.fs.o.Meta, created); err != nil {
 			return err
 		}
 	}
 	rec.Restamp(&in.Attr)
 	rec.ETag = rec.ETagOf(&in.Attr) // a derived ETag depends on the inode number
-	return cmp.Or(v.storeRecord(created, &rec), v.txOp.tx.SetInode(created))
+	if err := v.storeRecord(created, &rec); err != nil {
+		return err
+	}
+	return v.txOp.tx.SetInode(created)
 }
 
 func isOutOfSpace(err error) bool {

@@ -1,8 +1,6 @@
 package local
 
 import (
-	"cmp"
-
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/vfs"
@@ -55,7 +53,10 @@ func (v *versionTx) linkStaged(dir *meta.Inode, name string, in *meta.Inode) (*m
 	if err := x.tx.Link(dir, name, clone); err != nil {
 		return nil, err
 	}
-	return clone, cmp.Or(v.copyXattrs(in, clone), v.copyPolicy(in, clone))
+	if err := v.copyXattrs(in, clone); err != nil {
+		return clone, err
+	}
+	return clone, v.copyPolicy(in, clone)
 }
 
 // stageClones meets needStaged for a quiesced file.

@@ -226,7 +226,10 @@ func (fs *FS) changeXattr(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, ch 
 // changeSettingXattr changes the storage policy or the retention, which appear as extended attributes.
 func (fs *FS) changeSettingXattr(ctx context.Context, c *fsapi.Cred, n *node, ch xattrChange) error {
 	err := mayChangeXattr(c, new(n.attr()), &ch, fs.checkMutable(ctx, n), func() error { return fs.checkAccess(ctx, c, n, mayWrite) })
-	if err := cmp.Or(err, checkNotHistory(ctx, fs, c, n)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := checkNotHistory(ctx, fs, c, n); err != nil {
 		return err
 	}
 	if err := fs.claims.beginUse(ctx, c, n, fileUse{changes: true}); err != nil {

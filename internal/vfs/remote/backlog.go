@@ -132,7 +132,10 @@ func (d *dirLease) flushLocked(ctx context.Context, number uint64) error {
 	for p := deadlineOf(ctx, d.fs); b.hasUpTo(number); {
 		b.awaitedSeq = max(b.awaitedSeq, number)
 		b.wake()
-		if err := cmp.Or(p.check(), d.waitLocked(ctx)); err != nil {
+		if err := p.check(); err != nil {
+			return err
+		}
+		if err := d.waitLocked(ctx); err != nil {
 			return err
 		}
 	}

@@ -86,7 +86,8 @@ func (c *catchUp) pass(ctx context.Context, maxAge time.Duration) error {
 			break
 		}
 	}
-	return cmp.Or(err, c.copies.evictions.prune(ctx))
+	pruneErr := c.copies.evictions.prune(ctx)
+	return cmp.Or(err, pruneErr)
 }
 
 // write writes one copy of a plan, unless it is no longer needed.

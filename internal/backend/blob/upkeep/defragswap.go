@@ -130,7 +130,12 @@ func (p *defragPass) storeClusters(ctx context.Context, r meta.Region, class blo
 			if fixed := int64(class.Chunking.Fixed); fixed > 0 { // chunks stay aligned with the file's blocks
 				head = min(n, (fixed-off%fixed)%fixed)
 			}
-			err = cmp.Or(err, b.AddDense(ctx, r.Ino, off, run[:head]), b.AddDense(ctx, r.Ino, off+head, run[head:]))
+			if err == nil {
+				err = b.AddDense(ctx, r.Ino, off, run[:head])
+			}
+			if err == nil {
+				err = b.AddDense(ctx, r.Ino, off+head, run[head:])
+			}
 		})
 	}
 	if err != nil {

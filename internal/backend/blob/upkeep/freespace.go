@@ -208,7 +208,8 @@ func (f SpaceFreer) FreeDead(ctx context.Context, sh *Shortage) (freed bool, err
 		clear(sh.Planned)
 		sh.cannotCompact = true
 	}
-	err = cmp.Or(err, collect())
+	collectErr := collect() // a failed compaction may have emptied some segments
+	err = cmp.Or(err, collectErr)
 	return freed, err
 }
 

@@ -122,14 +122,18 @@ func (scrub *scrubber) scrub(ctx context.Context, t *job.Task, r *ScrubReport) (
 	log, err := scrub.openScrubLog(ctx, args, resumed)
 	if auto {
 		sc.sample = &bucketSample{log: log}
-		err = cmp.Or(err, sc.sample.loadBuckets(ctx))
+		if err == nil {
+			err = sc.sample.loadBuckets(ctx)
+		}
 	}
 	var metaErr error // of the metadata; it must not keep the data from being scrubbed
 	if c := sc.cursor; scrub.o.ScrubMeta != nil && (!resumed || c.Only != nil && c.Only.Metadata && c.after.IsZero()) {
 		r.Bad, metaErr = scrub.scrubMetadata(ctx, sc)
 		if len(r.Bad) > 0 {
 			t.SetNote(r.summary())
-			err = cmp.Or(err, log.addFindings(ctx, r))
+			if err == nil {
+				err = log.addFindings(ctx, r)
+			}
 		}
 	}
 	if err == nil && auto && !resumed {
@@ -141,7 +145,8 @@ func (scrub *scrubber) scrub(ctx context.Context, t *job.Task, r *ScrubReport) (
 	if errors.Is(err, fsapi.CodeOutage) && metaErr != nil { // a successful retry must not hide this failure
 		err = errors.Join(metaErr, err)
 	}
-	return cmp.Or(err, metaErr, scrub.o.Damage.Flush(ctx))
+	flushErr := scrub.o.Damage.Flush(ctx) // the damage found so far counts, even after a failure
+	return cmp.Or(err, metaErr, flushErr)
 }
 
 // scrubMetadata calls Options.ScrubMeta, and notes in the cursor if that was incomplete.

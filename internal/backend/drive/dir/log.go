@@ -1,7 +1,6 @@
 package dir
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -65,7 +64,10 @@ func (l *logFile) create() error {
 	case err != nil:
 		return err
 	}
-	return cmp.Or(f.Close(), d.syncName(l.name))
+	if err := f.Close(); err != nil {
+		return err
+	}
+	return d.syncName(l.name)
 }
 
 // WriteAt implements drive.Log.

@@ -238,7 +238,10 @@ func openTieredTables(o *Options, local osfs.FS, c *pageCache, m *manifest, dir 
 
 // prepareDirs empties dir on disk, and returns an in-memory file system in which dir contains files.
 func prepareDirs(disk osfs.FS, dir string, files []inlineFile) (vfs.FS, error) {
-	if err := errors.Join(disk.RemoveAll(dir), disk.MkdirAll(dir, 0o700)); err != nil {
+	if err := disk.RemoveAll(dir); err != nil {
+		return nil, err
+	}
+	if err := disk.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
 	memFS := vfs.NewMem()

@@ -59,7 +59,10 @@ func updateXattr(c *compound, name string, change func(t *fsal.Target, name stri
 	}
 	t, err := c.current.file(nfs4.ErrROFS)
 	if err == nil {
-		err = cmp.Or(export.MayChangeXattr(t.Cred, name), c.beginChange(t))
+		err = export.MayChangeXattr(t.Cred, name)
+		if err == nil {
+			err = c.beginChange(t)
+		}
 	}
 	if err == nil {
 		err = c.execOnce(t, func(t *fsal.Target) error { return change(t, name) })
