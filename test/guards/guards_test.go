@@ -34,7 +34,7 @@ var guards = map[string][]guard{
 	},
 	"blob/upkeep/collect.go": {
 		{"delay", "«gc.o.Ages().Since(s.Condemned) >= gc.o.DeleteDelay»", true, "TestGCGivesBackEverything"},
-		{"superseded", "err != nil || «!ok» {", false, "TestOldSegmentStaysUntilSuperseded"},
+		{"superseded", "err != nil || «!superseded» {", false, "TestOldSegmentStaysUntilSuperseded"},
 		{"unreadable but referenced", "referrers[s.ID]; «ok»", false, "TestUnreadableIsKept"},
 		{"other history", "return «gc.o.MustKeep(s)»", false, "TestOtherHistoryKeepsDeadSegments"},
 		{"lagging copy", "«gc.lag.holdsDropped(ctx, s.ID, p.Drive)»", false, "TestLaggingCopyKeepsItsSegments"},

@@ -56,47 +56,82 @@ func compareByEnd(a, b blobID) int {
 
 // supersededBy reports whether o is contained in checkpoint c or belongs to an earlier epoch.
 func supersededBy(o, c blobID) bool {
-	return o != c && (o.epoch < c.epoch || o.epoch == c.epoch && o.last <= c.last)
+	earlierEpoch := o.epoch < c.epoch
+	contained := o.epoch == c.epoch && o.last <= c.last
+	return o != c && (earlierEpoch || contained)
 }
 
 // expiredBlobs returns the history to delete, and describes the rest. Restoring a point in time needs the preceding
 // checkpoint and the groups after it, so history is always cut at a checkpoint.
 func (r *retention) expiredBlobs(history map[blobID]storedBlob) ([]blobID, historyState) {
+	checkpoints := r.usableCheckpoints(history)
+
+	// Age and floor say where the history should begin.
+	byAge := 0
+	for i, c := range checkpoints {
+		if r.mayBeginAt(history, c) {
+			byAge = i
+		}
+	}
+	// No rule cuts later than at the base, or at the checkpoint that must stay.
+	latest := len(checkpoints) - 1
+	if r.kept != nil && slices.Contains(checkpoints, *r.kept) {
+		latest = slices.Index(checkpoints, *r.kept)
+		byAge = min(byAge, latest)
+	}
+	// The size limit then takes one checkpoint after the other.
+	for first := byAge; ; first++ {
+		expired := r.obsoleteAt(history, checkpoints[first])
+		left := bytesWithout(history, expired)
+		fits := r.maxBytes == 0 || left <= r.maxBytes
+		if fits || first == latest {
+			return expired, historyState{bytes: left, from: r.stampOf(history, checkpoints[first]), cut: first > byAge}
+		}
+	}
+}
+
+// usableCheckpoints returns the checkpoints from which a restore can begin, oldest first. The base is among them.
+func (r *retention) usableCheckpoints(history map[blobID]storedBlob) []blobID {
 	checkpoints := []blobID{*r.base}
-	total := int64(0)
 	for o, h := range history {
-		if o.kind == kindCheckpoint && !h.damaged && o.epoch <= r.base.epoch {
+		abandoned := o.epoch > r.base.epoch
+		if o.kind == kindCheckpoint && !h.damaged && !abandoned {
 			checkpoints = append(checkpoints, o)
 		}
-		total += h.size
 	}
 	slices.SortFunc(checkpoints, compareByEnd)
-	first := 0
-	for i, c := range checkpoints {
-		old := c == *r.base && r.baseStamp <= r.from || history[c].stamp <= r.from && c != *r.base
-		if old || r.floor != nil && supersededBy(c, *r.floor) || r.floor != nil && c == *r.floor {
-			first = i
-		}
+	return checkpoints
+}
+
+// mayBeginAt reports whether nothing before checkpoint c has to be kept.
+func (r *retention) mayBeginAt(history map[blobID]storedBlob, c blobID) bool {
+	if r.stampOf(history, c) <= r.from {
+		// Every time since from can be restored from c.
+		return true
 	}
-	last := len(checkpoints) - 1
-	if r.kept != nil && slices.Contains(checkpoints, *r.kept) {
-		last = slices.Index(checkpoints, *r.kept)
-		first = min(first, last)
+	if r.floor == nil {
+		return false
 	}
-	for oldest := first; ; first++ {
-		expired := r.obsoleteAt(history, checkpoints[first])
-		left := total
-		for _, o := range expired {
-			left -= history[o].size
-		}
-		if r.maxBytes == 0 || left <= r.maxBytes || first == last {
-			from := history[checkpoints[first]].stamp
-			if checkpoints[first] == *r.base {
-				from = r.baseStamp
-			}
-			return expired, historyState{bytes: left, from: from, cut: first > oldest}
-		}
+	return c == *r.floor || supersededBy(c, *r.floor)
+}
+
+// stampOf returns the stamp of a checkpoint's last batch.
+func (r *retention) stampOf(history map[blobID]storedBlob, c blobID) clock.Stamp {
+	if c == *r.base {
+		return r.baseStamp
 	}
+	return history[c].stamp
+}
+
+// bytesWithout returns the size of a history after some of its blobs are deleted.
+func bytesWithout(history map[blobID]storedBlob, deleted []blobID) (bytes int64) {
+	for _, h := range history {
+		bytes += h.size
+	}
+	for _, o := range deleted {
+		bytes -= history[o].size
+	}
+	return bytes
 }
 
 // obsoleteAt returns the blobs that checkpoint c supersedes, and the useless ones: damaged blobs, groups that were
@@ -104,7 +139,9 @@ func (r *retention) expiredBlobs(history map[blobID]storedBlob) ([]blobID, histo
 func (r *retention) obsoleteAt(history map[blobID]storedBlob, c blobID) (expired []blobID) {
 	for o, h := range history {
 		merged := o.epoch == r.base.epoch && o.last > r.base.last
-		if merged || h.damaged || o.epoch > r.base.epoch || supersededBy(o, c) {
+		abandoned := o.epoch > r.base.epoch
+		useless := h.damaged || merged || abandoned
+		if useless || supersededBy(o, c) {
 			expired = append(expired, o)
 		}
 	}

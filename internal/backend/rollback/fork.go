@@ -83,23 +83,39 @@ type Arrival struct {
 // Forked reports whether a drive, whose record is r, holds metadata that this recovery or an earlier one did
 // not restore. Do not call it for a drive that the current metadata has claimed last.
 func (rec Recovery) Forked(r Record, a Arrival) bool {
+	hasMetadata := a.Head.Stamp != 0
+	hasForkPoint := r.Fork.Stamp != 0
+	endsAfterRestored := a.Head.Stamp > rec.Head.Stamp
+	writtenBeforeRecovery := a.Head.Stamp.Time().Before(rec.Time)
+	otherLineage := a.Mark.Lineage != r.Lineage
+	olderStateChosen := rec.Chosen && r.Fork == rec.Head
+
 	switch {
-	case a.Head.Stamp == 0 || r.Dismissed && r.Fork.Stamp == 0: // it has no metadata, or that was dismissed
+	case !hasMetadata:
 		return false
-	case r.Form == 0: // only another history knows the drive
-		// If that was written after the recovery, it is a clone's, and the drive is refused as usual.
-		return (a.Head.Epoch != rec.Head.Epoch || a.Head.Stamp > rec.Head.Stamp) && (a.TakesAny || a.Head.Stamp.Time().Before(rec.Time))
-	case r.Fork.Stamp == 0: // the recovery may have read an older image of this very drive
-		return a.Mark.Lineage != r.Lineage && a.Head.Stamp > rec.Head.Stamp && a.Head.Stamp.Time().Before(rec.Time)
-	case rec.Chosen && !rec.Opened && r.Fork == rec.Head: // the administrator chose an older state on purpose
+	case r.Dismissed && !hasForkPoint:
+		// The owner has given its history up, and no recovery has followed.
+		return false
+	case r.Form == 0:
+		// Only another history knows the drive. If that was written after the recovery, it is a clone's, and the drive
+		// is refused as usual.
+		notRestored := a.Head.Epoch != rec.Head.Epoch || endsAfterRestored
+		return notRestored && (a.TakesAny || writtenBeforeRecovery)
+	case !hasForkPoint:
+		// The recovery may have read an older image of this very drive.
+		return otherLineage && endsAfterRestored && writtenBeforeRecovery
+	case olderStateChosen && !rec.Opened:
+		// The drive was present when the administrator discarded its later metadata on purpose.
 		return false
 	case a.Head.Stamp > r.Fork.Stamp:
+		// It has batches that the recovery did not read.
 		return true
 	}
-	// Its metadata is earlier, but the server of another recovery wrote it: the two ran side by
-	// side, or a clock was wrong.
-	return a.Mark.Lineage != r.Lineage && a.Mark.Generation > r.Next && a.Head.Epoch != r.Fork.Epoch &&
-		a.Head.Stamp.Time().After(a.Claimed.Add(time.Second))
+	// Its metadata is earlier. It has forked all the same if the server of another recovery wrote it: the two ran side
+	// by side, or a clock was wrong.
+	claimedByOther := otherLineage && a.Mark.Generation > r.Next
+	writtenSinceClaim := a.Head.Stamp.Time().After(a.Claimed.Add(time.Second))
+	return claimedByOther && writtenSinceClaim && a.Head.Epoch != r.Fork.Epoch
 }
 
 // Preserved reports whether the drive holds a diverged history of the store, and so must not be modified.

@@ -77,47 +77,106 @@ const uploadTime = 4 * time.Hour
 // Plan decides how the server starts. It changes nothing.
 func (s *Survey) Plan(ctx context.Context) Plan {
 	if used := s.where(func(d DriveState) bool { return d.InUse }); len(used) > 0 {
+		// Two servers that write to one drive would delete each other's data.
 		return s.hold(InUse, used, nil)
 	}
-	run := s.Ledger.Run()
 	newer := s.where(func(d DriveState) bool { return d.Age == Newer })
 	if len(newer) > 0 && !s.continued(newer) {
+		// Each history has changes that the other lacks, so only the owner can choose.
 		return s.hold(Diverged, newer, nil)
 	}
+
 	reachable := s.where(func(d DriveState) bool { return d.Drive != nil })
-	// A copy of a running server's metadata may lack changes that no generation covers yet.
-	copied := run.ID != "" && !run.Clean && (run.Restored || run.Dir != s.Dir || s.lostDurable(ctx, reachable))
-	if len(reachable) > 0 && (len(newer) > 0 || copied || run.ID == "") {
-		concerned := reachable
-		if len(newer) > 0 {
-			concerned = newer
-		}
-		switch newest, err := s.Newest(ctx, Drives(reachable)); {
-		case err != nil && (len(newer) > 0 || copied):
-			return s.hold(Failed, concerned, err)
-		case err == nil && newest > s.AsOf:
-			p := s.hold(Failed, concerned, nil)
-			p.RollForward = newest
-			return p
-		}
+	copied := s.copiedWhileRunning(ctx, reachable)
+	if p, decided := s.planRollForward(ctx, reachable, newer, copied); decided {
+		return p
 	}
 	if len(newer) > 0 {
+		// The drives were written later, but have no later metadata that says what was written.
 		return s.hold(Incomplete, newer, nil)
 	}
-	if unreachable := s.where(func(d DriveState) bool { return d.Drive == nil && (copied || d.ID == run.Conflict) }); len(unreachable) > 0 {
-		return s.hold(Waiting, unreachable, nil)
+	if awaited := s.awaitedDrives(copied); len(awaited) > 0 {
+		return s.hold(Waiting, awaited, nil)
 	}
-	if !copied {
-		return Plan{}
+	if copied {
+		return s.planForCopy(ctx, reachable)
 	}
+	return Plan{}
+}
+
+// copiedWhileRunning reports whether the metadata is a copy of that of a running server. It may then lack changes that
+// no generation covers yet, so the drives' marks do not prove that it is current.
+func (s *Survey) copiedWhileRunning(ctx context.Context, reachable []DriveState) bool {
+	switch run := s.Ledger.Run(); {
+	case run.ID == "":
+		// No run is recorded, so none was interrupted.
+		return false
+	case run.Clean:
+		// The last run stopped in order, and its last generation covers all that it did.
+		return false
+	case run.Restored, run.Dir != s.Dir:
+		// This is not the directory that the interrupted run wrote to.
+		return true
+	}
+	// A disk image has the same directory. Unlike a crash, it can lack changes that were durable.
+	return s.lostDurable(ctx, reachable)
+}
+
+// planRollForward looks for later metadata on the drives, if there is a reason to expect any. decided is false if the
+// local metadata stays.
+func (s *Survey) planRollForward(ctx context.Context, reachable, newer []DriveState, copied bool) (p Plan, decided bool) {
+	mayBeOutdated := len(newer) > 0 || copied
+	noRunRecorded := s.Ledger.Run().ID == ""
+	if len(reachable) == 0 {
+		return Plan{}, false
+	}
+	if !mayBeOutdated && !noRunRecorded {
+		return Plan{}, false
+	}
+	concerned := reachable
+	if len(newer) > 0 {
+		concerned = newer
+	}
+
+	newest, err := s.Newest(ctx, Drives(reachable))
+	switch {
+	case err != nil && mayBeOutdated:
+		// What cannot be read may be the later metadata.
+		return s.hold(Failed, concerned, err), true
+	case err != nil:
+		// Nothing suggests later metadata, so an unreadable copy does not stop the start.
+		return Plan{}, false
+	case newest <= s.AsOf:
+		return Plan{}, false
+	}
+	p = s.hold(Failed, concerned, nil) // in case rolling forward fails
+	p.RollForward = newest
+	return p, true
+}
+
+// awaitedDrives returns the unreachable drives that may have later metadata: any of them if the local metadata is a
+// copy, and otherwise the one on which the last run saw a conflict.
+func (s *Survey) awaitedDrives(copied bool) []DriveState {
+	conflict := s.Ledger.Run().Conflict
+	return s.where(func(d DriveState) bool {
+		unreachable := d.Drive == nil
+		return unreachable && (copied || d.ID == conflict)
+	})
+}
+
+// planForCopy decides for copied metadata that no drive's metadata is later than. Only a segment that it does not know
+// can still show that the server went on after the copy was made.
+func (s *Survey) planForCopy(ctx context.Context, reachable []DriveState) Plan {
 	for _, d := range reachable {
-		if d.Age == Older { // its unknown segments are ones that were deleted later
+		if d.Age == Older {
+			// Its unknown segments are ones that were deleted later.
 			continue
 		}
-		switch unknown, err := s.Unknown(ctx, d.Drive, s.AsOf.Time().Add(-uploadTime)); {
-		case err != nil:
+		unknown, err := s.Unknown(ctx, d.Drive, s.AsOf.Time().Add(-uploadTime))
+		if err != nil {
 			return s.hold(Failed, []DriveState{d}, err)
-		case unknown:
+		}
+		if unknown {
 			return s.hold(Incomplete, []DriveState{d}, nil)
 		}
 	}
@@ -133,9 +192,10 @@ func (s *Survey) lostDurable(ctx context.Context, reachable []DriveState) bool {
 // been claimed by force since.
 func (s *Survey) continued(newer []DriveState) bool {
 	run := s.Ledger.Run()
-	return run.Conflict == 0 &&
-		slices.ContainsFunc(newer, func(d DriveState) bool { return s.Ledger.Record(d.ID).Run == run.ID }) &&
-		!slices.ContainsFunc(newer, func(d DriveState) bool { return s.Ledger.Record(d.ID).Lineage != d.Mark.Lineage })
+	sawConflict := run.Conflict != 0
+	usedByLastRun := slices.ContainsFunc(newer, func(d DriveState) bool { return s.Ledger.Record(d.ID).Run == run.ID })
+	takenOver := slices.ContainsFunc(newer, func(d DriveState) bool { return s.Ledger.Record(d.ID).Lineage != d.Mark.Lineage })
+	return usedByLastRun && !sawConflict && !takenOver
 }
 
 func (s *Survey) where(is func(DriveState) bool) []DriveState {

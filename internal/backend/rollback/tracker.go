@@ -132,7 +132,13 @@ func (t *Tracker) Prepare(ctx context.Context, s Spec, now bool) *Tracked {
 	if !now {
 		return d
 	}
-	if age, err := t.check(ctx, d); err == nil && (age == Current || age == Newer && t.admitLateMark(ctx, d)) {
+	age, err := t.check(ctx, d)
+	if err != nil {
+		return d // Run checks it again
+	}
+	// Any other mark is evidence of a rollback or of another server, and must not be overwritten.
+	ownMark := age == Current || age == Newer && t.admitLateMark(ctx, d)
+	if ownMark {
 		_ = t.advance(ctx, d, false) // Run advances it later
 	}
 	return d
@@ -283,11 +289,16 @@ func (t *Tracker) step(ctx context.Context, d *Tracked, advance bool) (Age, erro
 	}
 	idle := d.Activity() <= d.covered
 	canSlowDown := idle && d.marked && d.knockOK && d.written.IdlePoll != d.IdlePoll
-	if !advance && canSlowDown && t.o.Clock.Now().Sub(d.written.Time).Abs() >= d.Poll {
-		return t.announceIdle(ctx, d)
-	}
-	if !advance && (d.Costly || idle && t.o.Clock.Now().Sub(d.checked) < d.IdleCheck) {
-		return Current, nil
+	if !advance {
+		now := t.o.Clock.Now()
+		if canSlowDown && now.Sub(d.written.Time).Abs() >= d.Poll {
+			return t.announceIdle(ctx, d)
+		}
+		checkedLately := now.Sub(d.checked) < d.IdleCheck
+		if d.Costly || idle && checkedLately {
+			// Reading the mark would cost more than it can show.
+			return Current, nil
+		}
 	}
 	suspect := d.suspect.Load()
 	age, err := t.check(ctx, d)
@@ -326,7 +337,8 @@ func (t *Tracker) announceIdle(ctx context.Context, d *Tracked) (Age, error) {
 // is meaningful only if err is nil. REQUIRES d.lock.
 func (t *Tracker) check(ctx context.Context, d *Tracked) (age Age, err error) {
 	defer func() {
-		if d.checked = (time.Time{}); err == nil && age == Current {
+		d.checked = time.Time{}
+		if err == nil && age == Current {
 			d.checked = t.o.Clock.Now()
 		}
 	}()
@@ -347,12 +359,16 @@ func (t *Tracker) check(ctx context.Context, d *Tracked) (age Age, err error) {
 	r := t.o.Ledger.Record(d.id)
 	age = r.Age(m, true)
 	d.seen = m.Generation
+	rollbackRecorded := readErr == nil && !d.marked && !r.Stale.IsZero()
 	switch {
 	case readErr != nil && age != Older:
-		return Current, readErr // another copy of the store has taken it
-	case age == Older && readErr == nil && !d.marked && !r.Stale.IsZero():
-		return Current, nil // Admit has recorded this rollback; the next advance replaces the mark
+		// Another copy of the store has taken it.
+		return Current, readErr
+	case age == Older && rollbackRecorded:
+		// Admit has recorded this rollback. The next advance replaces the mark.
+		return Current, nil
 	case age == Current && d.Swapped != nil && d.Swapped():
+		// An image from within the present generation has the same mark.
 		age = Older
 	}
 	if age != Older {

@@ -183,19 +183,25 @@ func (s *Survivors) Recover(cfg config.Config, alone bool, vet func(*StoppedVote
 		return out, err
 	}
 	l, err := New(cfg, log, NewHost(cfg, log, nil).Part(cfg.Group))
-	switch {
-	case err != nil:
+	if err != nil {
 		return out, err
-	case l == nil && s.self != "" && len(storedHolding(datadir.Layout{Path: cfg.Data.Dir}, s.self).Voters) > 0: // restored, and without voters yet
+	}
+	restoredWithoutVoters := l == nil && s.self != "" && len(storedHolding(datadir.Layout{Path: cfg.Data.Dir}, s.self).Voters) > 0
+	isVoter := l != nil && l.replica != nil && !l.replica.isLearner()
+	switch {
+	case restoredWithoutVoters:
+		// It serves its metadata by itself, and needs no majority.
 		out.Quorum = Quorum{Present: []string{s.self}, Healthy: true}
 		return out, nil
-	case l == nil || l.replica == nil || l.replica.isLearner():
+	case !isVoter:
 		out.Refused = cfg.Data.Dir + " is not the data directory of a voter"
 		return out, nil
 	case l.replica.witness:
 		out.Refused = "node " + s.self + " is a witness: it has no keys, and cannot continue alone"
 		return out, nil
 	}
+
+	// The lock keeps the node's server from starting until the end.
 	lock, err := l.Dir.Take(l.FS)
 	if err != nil {
 		return out, err
@@ -205,30 +211,52 @@ func (s *Survivors) Recover(cfg config.Config, alone bool, vet func(*StoppedVote
 	if err != nil {
 		return out, err
 	}
-	if out.Term, out.Index = r.Term, r.Index; r.Last.Seq != 0 {
+	out.Term, out.Index = r.Term, r.Index
+	if r.Last.Seq != 0 {
 		out.Last = r.Last.Stamp.Time()
 	}
-	if slices.Equal(out.Present, []string{s.self}) && (l.replica.state.IsAlone() || cfg.Group == 0 && len(s.records) == 0) {
-		out.Healthy = false // a sole voter may repeat the command, for example after it crashed halfway
+
+	onlySurvivor := slices.Equal(out.Present, []string{s.self})
+	onlyGroup := cfg.Group == 0 && len(s.records) == 0
+	if onlySurvivor && (l.replica.state.IsAlone() || onlyGroup) {
+		// A sole voter may repeat the command, for example after it crashed halfway.
+		out.Healthy = false
 	}
-	switch {
-	case out.Healthy:
-	case s.Best(cfg.Group, r.Index) != "":
+	if out.Healthy {
+		// A majority survives. A second history beside it would split the cluster.
+		return out, nil
+	}
+	if s.Best(cfg.Group, r.Index) != "" {
+		// Continuing from here would lose committed changes that still exist.
 		out.Refused = "node " + s.self + " lacks changes that another voter has"
-	case alone:
-		if err := vet(&StoppedVoter{member: l.member, raft: l.replica.options()}); err != nil {
-			return out, err
-		}
-		next := history.Begin(history.NewID(), cfg.Group, l.replica.state.Term(), s.census)
-		next.Founder, next.Origin = l.member.NodeID, l.replica.state.Member(l.member.NodeID).Address
-		next.Consulted = s.census.Nodes()
-		next.Isolated = len(next.Consulted) == 0 // this machine may be a clone of the voter
-		if err = l.replica.state.Alone(l.member.NodeID, next); err == nil {
-			err = raft.Recover(l.replica.options())
-		}
-		out.Alone = err == nil
+		return out, nil
 	}
-	return out, err
+	if !alone {
+		return out, nil
+	}
+	if err := vet(&StoppedVoter{member: l.member, raft: l.replica.options()}); err != nil {
+		return out, err
+	}
+	if err := s.continueAlone(l, cfg.Group); err != nil {
+		return out, err
+	}
+	out.Alone = true
+	return out, nil
+}
+
+// continueAlone begins a new history of a group, in which the stopped node of l is the only voter.
+func (s *Survivors) continueAlone(l *Agent, number uint32) error {
+	self := l.member.NodeID
+	next := history.Begin(history.NewID(), number, l.replica.state.Term(), s.census)
+	next.Founder, next.Origin = self, l.replica.state.Member(self).Address
+	next.Consulted = s.census.Nodes()
+	next.Isolated = len(next.Consulted) == 0 // this machine may be a clone of the voter
+
+	// The history is recorded first, so that the rewritten log never runs under the old one.
+	if err := l.replica.state.Alone(self, next); err != nil {
+		return err
+	}
+	return raft.Recover(l.replica.options())
 }
 
 // lastBatch returns the position of an engine, without an epoch.

@@ -92,7 +92,15 @@ func (c *completion) revertOthers(ctx context.Context, then kv.Reader, lacking m
 	}
 	for i := range late {
 		f := &late[i]
-		if done := f.RemoteAck || whole[f.VolumeID] != "" || inPart[f.VolumeID] != "" && c.isDeleted(ctx, f); done {
+		if f.RemoteAck {
+			// revertPromised has dealt with it.
+			continue
+		}
+		if whole[f.VolumeID] != "" {
+			// It went back with its volume.
+			continue
+		}
+		if inPart[f.VolumeID] != "" && c.isDeleted(ctx, f) {
 			continue
 		}
 		if err := c.revertFile(ctx, f, then); err != nil {
@@ -159,7 +167,12 @@ type volumeSet map[fsapi.VolumeID]string
 func (c *completion) volumesToRevert(ctx context.Context, late []meta.LateFile, then kv.Reader, lacking map[fsapi.VolumeID]bool) (whole, inPart volumeSet, err error) {
 	m, candidates := c.incomplete.Store, volumeSet{}
 	for i := range late {
-		if f := &late[i]; (isNamed(f) && !f.RemoteAck || isReplica(ctx, m, f.VolumeID)) && !lacking[f.VolumeID] {
+		f := &late[i]
+		if lacking[f.VolumeID] {
+			continue
+		}
+		visible := isNamed(f) && !f.RemoteAck
+		if visible || isReplica(ctx, m, f.VolumeID) {
 			candidates[f.VolumeID] = f.Volume
 		}
 	}
@@ -171,21 +184,33 @@ func (c *completion) volumesToRevert(ctx context.Context, late []meta.LateFile, 
 		changed[v.ID] = true
 		return nil
 	})
+	if err != nil {
+		return nil, nil, err
+	}
 	whole, inPart = volumeSet{}, volumeSet{}
 	for id, name := range candidates {
-		remote, remoteErr := m.AcksRemote(ctx, id)
-		retained, retainedErr := c.incomplete.HasLaterRetention(ctx, id, then)
-		switch err = errors.Join(err, remoteErr, retainedErr); {
-		case isReplica(ctx, m, id) && meta.HasVolume(then, id): // its files must be those of a snapshot of its source
+		remote, err := m.AcksRemote(ctx, id)
+		if err != nil {
+			return nil, nil, err
+		}
+		retained, err := c.incomplete.HasLaterRetention(ctx, id, then)
+		if err != nil {
+			return nil, nil, err
+		}
+		switch {
+		case isReplica(ctx, m, id) && meta.HasVolume(then, id):
+			// Its files must be those of a snapshot of its source.
 			whole[id] = name
 		case !changed[id]:
+			// Its files of the point are as they were, so the late ones are reverted one by one.
 		case remote || retained:
+			// Going back as a whole would take away files that were promised to stay.
 			inPart[id] = name
 		default:
 			whole[id] = name
 		}
 	}
-	return whole, inPart, err
+	return whole, inPart, nil
 }
 
 func isNamed(f *meta.LateFile) bool { return !f.Trashed && f.Snapshot == "" }

@@ -329,11 +329,22 @@ type badPart struct {
 // segment checks one segment, and reports its problems unless nothing lives in it.
 func (c *checkRun) segment(ctx context.Context, seg *fsapi.Segment) error {
 	bad, state, err := c.parts(ctx, seg)
-	readable := state == copyReadable
-	if err != nil || readable && len(bad) == 0 || !c.needed(ctx, seg.ID) {
+	if err != nil {
 		return err
 	}
-	vacated := state == copyUnreadable && c.req.Repair && slices.ContainsFunc(bad, func(b badPart) bool { return fsapi.IsDamage(b.err) }) && c.vacate(ctx, seg)
+	readable := state == copyReadable
+	if readable && len(bad) == 0 {
+		return nil
+	}
+	if !c.needed(ctx, seg.ID) {
+		return nil
+	}
+	vacated := false
+	damaged := slices.ContainsFunc(bad, func(b badPart) bool { return fsapi.IsDamage(b.err) })
+	if c.req.Repair && state == copyUnreadable && damaged {
+		// No copy is intact, but together they may still have every frame.
+		vacated = c.vacate(ctx, seg)
+	}
 	for _, b := range bad {
 		c.problem(b.repaired || vacated, "segment %v on drive %s: %v", seg.ID, c.layers.Drives.Label(b.drive), b.err)
 	}

@@ -28,7 +28,9 @@ func (r *kitRebuild) staysInPlace(path string) bool {
 	name := filepath.Base(path)
 	own := []string{r.run.Dir.Password(), r.run.Dir.Reserve(), r.run.Dir.Recovering(), dirTarget{r.run}.stagingDir()}
 	prefixed := strings.HasPrefix(name, asidePrefix) || strings.HasPrefix(name, scratchPrefix)
-	if filepath.Dir(path) == r.run.Dir.Path && (slices.Contains(own, path) || slices.Contains([]string{"lock", "run", "protected"}, name) || prefixed) {
+	ofThisRun := slices.Contains(own, path) || slices.Contains([]string{"lock", "run", "protected"}, name)
+	atTop := filepath.Dir(path) == r.run.Dir.Path
+	if atTop && (ofThisRun || prefixed) {
 		return true
 	}
 	needed := append(r.Places(), r.run.Config.File, r.run.Config.Data.PasswordFile, r.run.Config.Keys.File)

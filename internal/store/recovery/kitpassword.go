@@ -20,7 +20,12 @@ import (
 func (k *KitRecovery) ResetPassword(ctx context.Context, groups []uint32) (done bool, err error) {
 	n := datadir.New(k.cfg, slog.New(slog.DiscardHandler))
 	r := &kitRebuild{KitRecovery: k, run: &rebuild{Node: n}}
-	if k.engine() != nil || r.run.refuseMeta() == nil || r.mayHave(n.Dir.Voter()) || r.mayHave(n.Dir.Recovering()) {
+	hasLocalMetadata := k.engine() == nil && r.run.refuseMeta() != nil
+	if !hasLocalMetadata {
+		return false, nil
+	}
+	if r.mayHave(n.Dir.Voter()) || r.mayHave(n.Dir.Recovering()) {
+		// A voter's metadata may be outdated, and that of an interrupted recovery incomplete.
 		return false, nil
 	}
 	lock, err := n.Dir.Take(n.FS)

@@ -364,8 +364,14 @@ func (k *KitRecovery) refuseRunning(ctx context.Context, r *rebuild) error {
 // diskFailed reports whether a drive that was found counts as missing after an error: a dying disk may
 // still show its identity. A drive that the user has named must work.
 func (k *KitRecovery) diskFailed(where string, err error) bool {
+	if err == nil || drives.IsURL(where) {
+		return false
+	}
+	if named := slices.Contains(k.req.Drives, where); named {
+		return false
+	}
 	broken := []fsapi.Kind{fsapi.IO, fsapi.Corrupt, fsapi.ReadOnly, fsapi.NoDevice, fsapi.TimedOut}
-	return err != nil && slices.Contains(broken, fsapi.KindOf(err)) && !drives.IsURL(where) && !slices.Contains(k.req.Drives, where)
+	return slices.Contains(broken, fsapi.KindOf(err))
 }
 
 // Finish ends the recovery, and reports whether a server may now start on the data directory. That requires

@@ -1,7 +1,6 @@
 package recovery
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -167,17 +166,23 @@ func (r *rebuild) compareWithPresent(ctx context.Context, s *staged) error {
 	if err := r.lookAround(ctx, s.meta); err != nil {
 		return err
 	}
-	if !s.rollback && len(r.backups) == 0 {
+	stateChosen := s.rollback || len(r.backups) > 0 // by the operator, instead of the newest on the drives
+	if !stateChosen {
 		if err := r.makeComplete(ctx, s); err != nil {
 			return err
 		}
 	}
-	err := r.openPresent(ctx, s.end.Stamp)
-	if ctx.Err() != nil || errors.Is(err, fsapi.NoSpace) {
-		return cmp.Or(ctx.Err(), err)
+	presentErr := r.openPresent(ctx, s.end.Stamp)
+	if err := ctx.Err(); err != nil {
+		return err
 	}
-	if err != nil && (s.rollback || len(r.backups) > 0) { // damage is a usual reason for a restore, and must not prevent it
-		s.noteUncompared(err)
+	if errors.Is(presentErr, fsapi.NoSpace) {
+		// The present metadata may be intact, and the comparison work once there is room.
+		return presentErr
+	}
+	if presentErr != nil && stateChosen {
+		// Damage is a usual reason for a restore, and must not prevent it.
+		s.noteUncompared(presentErr)
 	}
 	if err := r.openOrigin(ctx, s); err != nil {
 		return err
@@ -186,7 +191,10 @@ func (r *rebuild) compareWithPresent(ctx context.Context, s *staged) error {
 		if err := s.noteMissing(ctx, r.visible); err != nil {
 			return err
 		}
-		if isNewest := err == nil && s.end.Whole() && r.origin.url == "" && len(s.Missing)+len(s.Unfinished) == 0; isNewest {
+		allRead := presentErr == nil && r.origin.url == "" && len(s.Missing) == 0
+		complete := s.end.Whole() && len(s.Unfinished) == 0
+		if allRead && complete {
+			// No other history exists to which an undo could lead.
 			return nil
 		}
 		return r.abandon(ctx, s, r.visible.drives())
@@ -196,7 +204,8 @@ func (r *rebuild) compareWithPresent(ctx context.Context, s *staged) error {
 		return err
 	}
 	// With the newest state of named drives, the operator has chosen another history, and not an earlier time.
-	if goesBack := s.rollback || len(r.backups) > 0 || r.origin.keyring != nil; goesBack && knowsMore {
+	goesBack := stateChosen || r.origin.keyring != nil
+	if goesBack && knowsMore {
 		if err := r.carry(ctx, s, carrying{selected: isCarried, locations: true}); err != nil {
 			return err
 		}
@@ -249,8 +258,13 @@ func (r *rebuild) adjustChosen(ctx context.Context, s *staged, req RestoreReques
 	if err := r.noteLocalDrives(ctx, s); err != nil {
 		return err
 	}
-	if err := s.noteMissing(ctx, r.visible); err != nil || !req.DryRun && !s.expired && req.Confirm == nil {
+	if err := s.noteMissing(ctx, r.visible); err != nil {
 		return err
+	}
+	planIsShown := req.DryRun || req.Confirm != nil
+	if !planIsShown && !s.expired {
+		// Nothing would depend on the survey.
+		return nil
 	}
 	return r.surveyContent(ctx, s, r.visible.drives())
 }

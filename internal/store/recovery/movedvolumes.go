@@ -72,9 +72,12 @@ func (r *rebuild) keepRoutes(ctx context.Context, s *staged, withMoved bool) err
 		if err != nil {
 			return err
 		}
-		switch moved := exists && (now.ID != id || now.Group != was.Group || now.There != was.There); {
-		case !moved:
-		case now.ID == id && now.Group == 0: // a move would have renumbered it, so a restore has brought it back
+		samePlace := now.ID == id && now.Group == was.Group && now.There == was.There
+		switch {
+		case !exists, samePlace:
+			// The restored record leads to the only place that there is.
+		case now.ID == id && now.Group == 0:
+			// A move would have renumbered it, so a restore has brought it back.
 		case withMoved && was.Group == 0:
 			s.Warnings = append(s.Warnings, "volume "+was.Name+" has moved since: the moved one stays, under another name")
 			if err := dropMove(ctx, s.meta, id); err != nil {
@@ -244,7 +247,15 @@ func (r *rebuild) keepMovedVolumes(ctx context.Context, s *staged) error {
 		}
 		wasHere := !wasArriving && slices.ContainsFunc(restored, func(o meta.Volume) bool { return o.ID == v.ID })
 		wasMoved := fence != 0 && !broughtBack
-		if !wasMoved || v.Deleting || isArriving || wasHere { // the source of a move still has one that is arriving
+		if !wasMoved || wasHere {
+			// It goes back like all else in this group.
+			continue
+		}
+		if v.Deleting {
+			continue
+		}
+		if isArriving {
+			// The source of the move still has it.
 			continue
 		}
 		name, err := c.WholeVolume(ctx, v.ID)

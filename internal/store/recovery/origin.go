@@ -54,8 +54,12 @@ func homeOf(ctx context.Context, m *meta.Store) (home string, err error) {
 // reason for a restore, and only a warning.
 func (r *rebuild) openOrigin(ctx context.Context, s *staged) error {
 	url, err := homeOf(ctx, s.meta)
-	if err != nil || url == "" || r.present != nil && r.present.local {
+	if err != nil || url == "" {
 		return err
+	}
+	if r.present != nil && r.present.local {
+		// The data directory's own metadata is the one that is replaced.
+		return nil
 	}
 	found, there, err := r.readOrigin(ctx, url)
 	if err != nil {
@@ -64,10 +68,15 @@ func (r *rebuild) openOrigin(ctx context.Context, s *staged) error {
 			"if you revoked anybody's access lately, do so again", url, problem.OneLine(err)))
 		return ctx.Err()
 	}
-	newest := there.stamp > s.end.Stamp && (r.present == nil || there.stamp >= r.present.stamp)
 	continues, err := there.continues(ctx, s)
-	if err != nil || !newest || !continues {
+	if err != nil {
 		return errors.Join(err, there.close())
+	}
+	laterThanRestored := there.stamp > s.end.Stamp
+	behindPresent := r.present != nil && there.stamp < r.present.stamp
+	if !continues || !laterThanRestored || behindPresent {
+		// It knows nothing that this restore would take back.
+		return there.close()
 	}
 	err = r.closePresent()
 	r.present, r.image, r.origin = there, nil, found

@@ -177,7 +177,11 @@ func (r *rebuild) imageHasDiverged(ctx context.Context) (diverged bool, err erro
 func (r *rebuild) newestHead(ctx context.Context, from []drive.Drive) (newest checkpoint.Position) {
 	for _, d := range from {
 		head, err := checkpoint.Head(ctx, d, r.Keys.StoreKey())
-		if err == nil && (head.Epoch > newest.Epoch || head.Epoch == newest.Epoch && head.Seq > newest.Seq) {
+		if err != nil {
+			continue
+		}
+		laterInEpoch := head.Epoch == newest.Epoch && head.Seq > newest.Seq
+		if head.Epoch > newest.Epoch || laterInEpoch {
 			newest = head
 		}
 	}
@@ -212,7 +216,15 @@ func (f *finder) fork() *finder {
 // since, as when the data directory is an old image.
 func (s *state) hasUsed(id fsapi.DriveID, generation uint64) bool {
 	rec := s.ledger.Record(id)
-	return rec.Form == 0 || rec.Preserved() || rec.Fork.Stamp != 0 || generation <= rec.Next
+	if rec.Form == 0 {
+		// It has no generation of the drive to compare.
+		return true
+	}
+	if rec.Preserved() || rec.Fork.Stamp != 0 {
+		// It already expects another history on the drive.
+		return true
+	}
+	return generation <= rec.Next
 }
 
 // succeeds reports whether s has used each drive at least as recently as m has. Dates cannot tell: an old image that was

@@ -381,8 +381,15 @@ func (r *rebuild) lockDir() error {
 // the data directory.
 func (r *rebuild) findOrSearch(ctx context.Context, named []string) error {
 	none := r.findDrives(ctx, named)
-	made, _ := r.Dir.Exists(r.FS)
-	if r.named || !errors.Is(none, fsapi.NotExist) || !made || r.Config.Engine.Shared() { // a cache may have another store's keyring
+	if r.named || !errors.Is(none, fsapi.NotExist) {
+		return none
+	}
+	if made, _ := r.Dir.Exists(r.FS); !made {
+		// No keyring says which store to look for.
+		return none
+	}
+	if r.Config.Engine.Shared() {
+		// The data directory is only a cache, and may have another store's keyring.
 		return none
 	}
 	if err := r.unlock(ctx); err != nil {

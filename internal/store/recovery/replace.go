@@ -160,7 +160,10 @@ func (r *rebuild) reportGap(ctx context.Context, s *staged) error {
 
 // seal writes into the staged metadata all that must be there from the moment of the commit.
 func (r *rebuild) seal(ctx context.Context, s *staged, p procedure) error {
-	otherHistory := s.undo != nil || s.gap != nil || s.rollback || s.uncompared || len(s.Missing) > 0 && !p.automatic
+	// The segments of another history must stay while somebody may still return to it.
+	leavesHistory := s.undo != nil || s.gap != nil || s.rollback
+	mayLeaveHistory := s.uncompared || len(s.Missing) > 0 && !p.automatic
+	otherHistory := leavesHistory || mayLeaveHistory
 	if err := s.meta.RecordRewind(ctx, meta.Rewind{Rollback: s.rollback, Hold: otherHistory, To: s.As}); err != nil {
 		return err
 	}
@@ -176,7 +179,8 @@ func (r *rebuild) seal(ctx context.Context, s *staged, p procedure) error {
 	if err := s.revokeAsLater(ctx); err != nil {
 		return err
 	}
-	if r.gap = nil; s.later != nil && !s.rollback {
+	r.gap = nil
+	if s.later != nil && !s.rollback {
 		r.gap = s.gap
 		if err := protectLateData(ctx, s.meta, &r.Node); err != nil {
 			return err

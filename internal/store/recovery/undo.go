@@ -106,14 +106,17 @@ func (r *rebuild) abandon(ctx context.Context, s *staged, from []drive.Drive) er
 		if err != nil {
 			return err
 		}
-		if repeated := unserved && found && !s.pending.Undo && last.AsOf.Equal(s.As); repeated {
-			s.undo = &last // as after Ctrl-C: the undo must lead to the state before the first attempt
+		followsRestore := found && !s.pending.Undo
+		repeatsRestore := followsRestore && unserved && last.AsOf.Equal(s.As)
+		if repeatsRestore {
+			// As after Ctrl-C: the undo must lead to the state before the first attempt.
+			s.undo = &last
 			return nil
 		}
 		if unserved {
 			rec.Epoch = 0 // the drives never got the present metadata
 		}
-		if found && !s.pending.Undo && r.Clock.Now().Sub(last.Time) < upkeep.QuarantineTime {
+		if followsRestore && r.Clock.Now().Sub(last.Time) < upkeep.QuarantineTime {
 			s.Warnings = append(s.Warnings, "an undo takes back only this restore. For the state before the previous one, use --at "+last.Time.Format(time.RFC3339Nano))
 		}
 	}
@@ -192,8 +195,11 @@ func (r *rebuild) beginUndo(ctx context.Context) (*undo, error) {
 // must finish it, and not undo it.
 func (u *undo) interrupted(ctx context.Context) (bool, error) {
 	pending, found, err := readPending(ctx, u.present.meta)
-	if err != nil || !found || !pending.Undo || !u.present.local {
+	if err != nil || !found {
 		return false, err
+	}
+	if !pending.Undo || !u.present.local {
+		return false, nil
 	}
 	u.pending = pending
 	return true, nil

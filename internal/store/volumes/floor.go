@@ -142,21 +142,31 @@ func (s *Space) measureFloor(ctx context.Context, vols []*Volume, scale floorSca
 		share, err := scale(ctx, t.Copies, t.Used)
 		key := deletionKey{vol, t.Deletion}
 		c, run := byKey[key], runs[t.Replaced]
-		if t.IsAlone() && run != nil && run.key.vol == vol && run.share+share <= maxRunShare {
+		joinsRun := t.IsAlone() && run != nil && run.key.vol == vol && run.share+share <= maxRunShare
+		switch {
+		case joinsRun:
+			// Small deletions of single files are weighed together.
 			c = run
-		} else if c == nil {
+		case c == nil:
 			c = &floorCandidate{floorPart: floorPart{newest: t.Deleted}, key: key, alone: t.IsAlone(), replaced: t.Replaced, early: sum <= 1, ended: t.Ended}
-			if list, runs[c.replaced] = append(list, c), c; !c.alone {
+			list = append(list, c)
+			if c.alone {
+				runs[c.replaced] = c
+			} else {
+				// A deletion of several files ends the run.
 				byKey[key], runs[c.replaced] = c, nil
 			}
 		}
-		if c.share <= 1 && !c.replaced {
+		fillsFloor := func() bool { return c.share <= 1 && !c.replaced }
+		if fillsFloor() {
 			sum -= c.share
 		}
-		if c.add(t, share); c.share <= 1 && !c.replaced {
+		c.add(t, share)
+		if fillsFloor() {
 			sum += c.share
 		}
-		if f.oldest = t.Deleted; c.early && !c.alone {
+		f.oldest = t.Deleted
+		if c.early && !c.alone {
 			until = t.Deleted.Add(-meta.DeletionSpan)
 		}
 		return true, err

@@ -129,12 +129,16 @@ func (p *deletionPlan) choose(ctx context.Context) (met bool, err error) {
 		more := upkeep.DriveBytes{}
 		more.Add(-1, freer.GarbageOf(&p.sh.Shortage, &seg.Segment, seg.live))
 		seg.live, seg.waiting = max(seg.live-g.bytes, 0), append(seg.waiting, g.holders...)
-		if more.Add(1, freer.GarbageOf(&p.sh.Shortage, &seg.Segment, seg.live)); p.sh.Plan(more) {
-			for _, h := range seg.waiting {
-				p.chosen[h] = true
-			}
-			seg.waiting, met = nil, p.sh.IsMet() || len(p.sh.Drives()) == 0
+		more.Add(1, freer.GarbageOf(&p.sh.Shortage, &seg.Segment, seg.live))
+		if helps := p.sh.Plan(more); !helps {
+			// These holders stay, unless later ones free enough of the same segment.
+			continue
 		}
+		for _, h := range seg.waiting {
+			p.chosen[h] = true
+		}
+		seg.waiting = nil
+		met = p.sh.IsMet() || len(p.sh.Drives()) == 0
 	}
 	return met, nil
 }
@@ -168,15 +172,24 @@ func (s *Space) freeTrashBeyond(ctx context.Context, sh *shortage, vols []*Volum
 		}
 		c := slices.MinFunc(cursors, func(a, b *trashCursor) int { return a.page[0].Deleted.Compare(b.page[0].Deleted) })
 		h := holder{v: c.v, ino: c.page[0].Ino}
-		stays, failed := floor.has(ctx, c, false)
-		if c.page = c.page[1:]; failed != nil {
+		inFloor, failed := floor.has(ctx, c, false)
+		if failed != nil {
 			return false, failed
 		}
-		if open, _ := (local.Deleted{FS: c.v.Local}).InUse(h.ino); open || stays {
+		c.page = c.page[1:]
+		if inFloor {
+			// The newest deletions stay, even if writes then fail.
 			continue
 		}
-		if _, err = c.OfTrashed(ctx, h.ino, func(r meta.ExpendableRef) { p.addRef(r, h) }); err == nil {
-			met, err = p.choose(ctx)
+		if open, _ := (local.Deleted{FS: c.v.Local}).InUse(h.ino); open {
+			// Purging it would free nothing yet.
+			continue
+		}
+		if _, err := c.OfTrashed(ctx, h.ino, func(r meta.ExpendableRef) { p.addRef(r, h) }); err != nil {
+			return false, err
+		}
+		if met, err = p.choose(ctx); err != nil {
+			return false, err
 		}
 	}
 	if err != nil || !sh.helps() {

@@ -196,7 +196,9 @@ func (s *Space) roundUnlessFutile(ctx context.Context, r local.RoomRequest) erro
 	now, removals := s.o.Clock.Now(), s.removals()
 	f := s.failures[key]
 	idle := now.Sub(f.last).Abs()
-	if f.err == nil || idle >= min(futileShare*f.took, blockedTimeout) || urgent && (f.took < time.Second || removals != f.removals) {
+	waitedEnough := idle >= min(futileShare*f.took, blockedTimeout)
+	worthRetrying := f.took < time.Second || removals != f.removals
+	if f.err == nil || waitedEnough || urgent && worthRetrying {
 		err := s.round(ctx, r)
 		if err == nil {
 			delete(s.failures, key)

@@ -49,7 +49,9 @@ type trashRoom struct {
 }
 
 func (r *trashRoom) isUsedUp() bool {
-	return !r.measuring && (r.quota.Bytes > 0 && r.left.Bytes < 0 || r.quota.Inodes > 0 && r.left.Inodes < 0)
+	noBytesLeft := r.quota.Bytes > 0 && r.left.Bytes < 0
+	noInodesLeft := r.quota.Inodes > 0 && r.left.Inodes < 0
+	return !r.measuring && (noBytesLeft || noInodesLeft)
 }
 
 // trashCharge is what an inode adds to the trash.

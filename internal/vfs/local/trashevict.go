@@ -41,13 +41,16 @@ func (g *trashGrowth) add(by fsapi.Usage, changed, now time.Time, q meta.Quota) 
 		changed = now
 	}
 	if !g.overQuota {
-		if g.changed = maxTime(g.changed, changed); changed.After(g.runStart) {
+		g.changed = maxTime(g.changed, changed)
+		if changed.After(g.runStart) {
 			g.run, g.runStart = fsapi.Usage{}, now
 		}
 	}
 	addUsage(&g.added, by.Bytes, by.Inodes)
 	addUsage(&g.run, by.Bytes, by.Inodes)
-	g.overQuota = q.Bytes > 0 && g.run.Bytes > q.Bytes || q.Inodes > 0 && g.run.Inodes > q.Inodes
+	overBytes := q.Bytes > 0 && g.run.Bytes > q.Bytes
+	overInodes := q.Inodes > 0 && g.run.Inodes > q.Inodes
+	g.overQuota = overBytes || overInodes
 }
 
 // addUsage adds amounts that may be negative to u, which stops at zero.
@@ -121,6 +124,11 @@ func (ev *eviction) isOpen(ino fsapi.Ino) bool {
 	return open
 }
 
+// isInUse reports whether a file of deletion d is open, or a restore has its entry e.
+func (ev *eviction) isInUse(d *scopedDeletion, e *scopedEntry) bool {
+	return slices.ContainsFunc(d.inos, ev.isOpen) || isBeingRestored(ev.restoring, &TrashEntry{Deleted: e.Deleted})
+}
+
 // trimClass evicts from a class, oldest first, and updates g.pending.
 func (ev *eviction) trimClass(class meta.TrashClass, g *trashGrowth) error {
 	q, size, credit := ev.quota, &ev.size, &ev.credit
@@ -141,30 +149,51 @@ func (ev *eviction) trimClass(class meta.TrashClass, g *trashGrowth) error {
 			if skips == 0 { // it was saved up for the oldest entry, and newer ones must not go in its place
 				pending = g.pending
 			}
+			allowance := fsapi.Usage{Bytes: credit.Bytes + pending.Bytes, Inodes: credit.Inodes + pending.Inodes}
 			// Held keeps a tree whole in which files changed during its deletion, as those with several names do.
-			manyBytes := q.Bytes > 0 && size.Bytes > max(q.Bytes, e.Held.Bytes) && credit.Bytes+pending.Bytes > 0
-			manyInodes := q.Inodes > 0 && size.Inodes > max(q.Inodes, e.Held.Inodes) && credit.Inodes+pending.Inodes > 0
-			if more = e.Deleted.Before(g.changed) && (manyInodes || manyBytes && skips < trashEntriesPerTx); !more {
+			overBytes := q.Bytes > 0 && size.Bytes > max(q.Bytes, e.Held.Bytes)
+			overInodes := q.Inodes > 0 && size.Inodes > max(q.Inodes, e.Held.Inodes)
+			needsBytes := overBytes && allowance.Bytes > 0
+			needsInodes := overInodes && allowance.Inodes > 0
+			if !e.Deleted.Before(g.changed) {
+				// This entry and all newer ones belong to the latest deletion, which stays whole.
+				more = false
 				break
 			}
+			searchesBytes := needsBytes && skips < trashEntriesPerTx
+			if !needsInodes && !searchesBytes {
+				more = false
+				break
+			}
+
 			d := ev.takeDeletion(e)
-			if d == nil || !d.ended.Before(g.changed) {
+			if d == nil {
+				// It was considered with an earlier entry, or counts in another class.
+				continue
+			}
+			if !d.ended.Before(g.changed) {
+				// It reaches into the latest deletion.
 				continue
 			}
 			own := d.classes[class]
-			if !manyInodes && own.Bytes == 0 {
+			if !needsInodes && own.Bytes == 0 {
+				// Evicting it would not help.
 				continue
 			}
-			due := manyInodes && own.Inodes <= min(credit.Inodes+pending.Inodes, size.Inodes-q.Inodes) ||
-				manyBytes && own.Bytes > 0 && own.Bytes <= min(credit.Bytes+pending.Bytes, size.Bytes-q.Bytes)
-			if !due || slices.ContainsFunc(d.inos, ev.isOpen) || isBeingRestored(ev.restoring, &TrashEntry{Deleted: e.Deleted}) {
+			// It goes only if deletions have added as much, and the rest fills the quota without it.
+			dueByInodes := needsInodes && own.Inodes <= min(allowance.Inodes, size.Inodes-q.Inodes)
+			dueByBytes := needsBytes && own.Bytes > 0 && own.Bytes <= min(allowance.Bytes, size.Bytes-q.Bytes)
+			due := dueByInodes || dueByBytes
+			if !due || ev.isInUse(d, e) {
 				addUsage(&skipped, own.Bytes, own.Inodes)
 				skips++
 				continue
 			}
+
 			inos = append(inos, d.inos...)
 			for c, u := range d.classes {
-				if bytes += u.Bytes; meta.TrashClass(c) >= class {
+				bytes += u.Bytes
+				if meta.TrashClass(c) >= class { // size counts these classes already
 					addUsage(size, -u.Bytes, -u.Inodes)
 				} else {
 					addUsage(&ev.classes[c], -u.Bytes, -u.Inodes)
@@ -177,7 +206,9 @@ func (ev *eviction) trimClass(class meta.TrashClass, g *trashGrowth) error {
 		return more, ev.purge(inos, bytes)
 	})
 	was := g.pending
-	if g.pending = (fsapi.Usage{}); !g.overQuota {
+	g.pending = fsapi.Usage{}
+	if !g.overQuota {
+		// What could not be spent on the skipped entries is saved up for them.
 		addUsage(&g.pending, min(was.Bytes+credit.Bytes, skipped.Bytes, size.Bytes-q.Bytes), min(was.Inodes+credit.Inodes, skipped.Inodes, size.Inodes-q.Inodes))
 	}
 	addUsage(credit, min(was.Bytes-g.pending.Bytes, 0), min(was.Inodes-g.pending.Inodes, 0))

@@ -111,7 +111,15 @@ type trashPurger struct {
 // purge deletes the selected entries that the filter accepts. They come oldest first, so a directory follows its contents.
 func (p *trashPurger) purge(selected func(*TrashEntry) bool) (int, error) {
 	n, err := p.fs.reclaimer.purgeTrash(p.ctx, func(e *TrashEntry) bool {
-		purge := p.err == nil && !p.needed[e.Ino] && selected(e) && (p.filter == nil || p.accepts(e))
+		purge := false
+		switch {
+		case p.err != nil:
+			// After a failure, nothing more is deleted.
+		case p.needed[e.Ino]:
+			// Something in this directory stays.
+		case selected(e):
+			purge = p.filter == nil || p.accepts(e)
+		}
 		if !purge && p.filter != nil {
 			p.needed[e.Parent] = true
 		}

@@ -75,29 +75,35 @@ func (gc *collector) collectInto(ctx context.Context, o GCOptions, r *CollectRep
 		due = due[:0]
 		return nil
 	}
-	var failed error
-	err = gc.index.each(ctx, fsapi.SegmentID{}, never, []segmentClass{classDead}, func(s meta.SegmentUse) bool {
+	visit := func(s meta.SegmentUse) error {
 		if s.LiveBytes > 0 && s.Condemned.IsZero() {
-			return true
+			return nil // it is in use
 		}
 		urgent := o.SkipDelay && (o.only == nil || o.only[s.ID])
-		var condemned, awaited bool
-		if awaited, failed = gc.keepForRound(ctx, s, urgent, r); awaited || failed != nil {
-			return failed == nil
+		awaited, err := gc.keepForRound(ctx, s, urgent, r)
+		if err != nil || awaited {
+			return err
 		}
-		if condemned, failed = gc.condemnIfDead(ctx, s, r); !condemned {
-			return failed == nil
+		condemned, err := gc.condemnIfDead(ctx, s, r)
+		if err != nil || !condemned {
+			return err
 		}
 		deadAt[s.ID] = gc.lag.note(s)
-		switch {
-		case urgent,
-			!s.Condemned.IsZero() && gc.o.Ages().Since(s.Condemned) >= gc.o.DeleteDelay && gc.copies.mayDelete(&s.Segment):
-			if due = append(due, s.Segment); len(due) == deleteBatch {
-				failed = deleteDue()
+		if !urgent && !gc.isDue(&s.Segment) {
+			if !s.Condemned.IsZero() { // otherwise this pass has counted it as condemned
+				r.Waiting++
 			}
-		case !s.Condemned.IsZero():
-			r.Waiting++
+			return nil
 		}
+		due = append(due, s.Segment)
+		if len(due) < deleteBatch {
+			return nil
+		}
+		return deleteDue()
+	}
+	var failed error
+	err = gc.index.each(ctx, fsapi.SegmentID{}, never, []segmentClass{classDead}, func(s meta.SegmentUse) bool {
+		failed = visit(s)
 		return failed == nil
 	})
 	if err := cmp.Or(failed, err); err != nil {
@@ -111,6 +117,15 @@ func (gc *collector) collectInto(ctx context.Context, o GCOptions, r *CollectRep
 		return err
 	}
 	return gc.deleteQueued(ctx, o, r)
+}
+
+// isDue reports whether a dead segment has been condemned for long enough, and may be deleted from its drives now.
+func (gc *collector) isDue(s *fsapi.Segment) bool {
+	if s.Condemned.IsZero() {
+		return false
+	}
+	delayOver := gc.o.Ages().Since(s.Condemned) >= gc.o.DeleteDelay
+	return delayOver && gc.copies.mayDelete(s)
 }
 
 // deleteBatch is how many segments are condemned before any is deleted, so that they share an update of the metadata copies.
@@ -146,43 +161,56 @@ func ignoreNotExist(err error) error {
 
 // verifyAndDelete deletes a condemned segment after proving that it is dead.
 func (gc *collector) verifyAndDelete(ctx context.Context, s fsapi.Segment, o GCOptions, r *CollectReport) error {
-	if len(s.Copies) == 0 { // lost with its drive: only the record remains
+	if len(s.Copies) == 0 {
+		// It was lost with its drive, and only the record remains.
 		return gc.deleteSegment(ctx, s, nil, r)
 	}
-	if gc.o.MustKeep(&s) || gc.successors.stillAwaited(ctx, &s) {
+
+	// These checks read only metadata, so a segment that waits costs no request to its drives.
+	if gc.o.MustKeep(&s) {
+		// Another history of the store may refer to it.
 		r.Waiting++
 		return nil
 	}
-	if held, all := gc.lag.holders(ctx, &s); all || slices.ContainsFunc(held, func(id fsapi.DriveID) bool { return slices.Contains(o.awaited, id) }) {
+	if gc.successors.stillAwaited(ctx, &s) {
+		// A chunk that has moved out of it is still less redundant in its new segment.
 		r.Waiting++
-		r.noteHeld(held)
+		return nil
+	}
+	lagging, allLag := gc.lag.holders(ctx, &s)
+	spaceAwaited := slices.ContainsFunc(lagging, func(id fsapi.DriveID) bool { return slices.Contains(o.awaited, id) })
+	if allLag || spaceAwaited {
+		// A drive keeps its part while its copy of the metadata refers to it. Dropping the record now would free
+		// nothing, or nothing where a writer waits.
+		r.Waiting++
+		r.noteHeld(lagging)
 		return nil
 	}
 	kept := gc.keptForPoints(&s)
 	if len(kept) == len(s.Copies) {
+		// Each copy belongs to the last complete state of its tier.
 		r.Waiting++
 		r.ForPoint++
 		return nil
 	}
+
+	// The segment's own directory lists the chunks whose records must not point into it.
 	reader, err := gc.o.Store.Open(ctx, &s)
-	switch {
-	case err != nil && ctx.Err() != nil:
+	if err != nil && ctx.Err() != nil {
 		return err
-	case err != nil && len(kept) > 0, err != nil && !isLost(&s) && gc.copies.diskTolerance(&s) < 0: // status names the drive; its return or removal ends the wait
-		r.Waiting++
-		return nil
-	case err != nil && (o.DeleteUnreadable || isLost(&s)) && fsapi.KindOf(err) != fsapi.NotSupported && len(gc.copies.unreadableDrives(&s)) == 0:
-		r.unreadable = append(r.unreadable, s)
-		return nil
-	case err != nil:
-		gc.reportSkipped(&r.Skipped, SkippedItem{Segment: s.ID, Err: withUnreadableHint(err)})
+	}
+	if err != nil {
+		gc.noteUnopened(&s, err, len(kept) > 0, o, r)
 		return nil
 	}
-	if ok, err := gc.successors.isSuperseded(ctx, &s, reader); err != nil || !ok {
+	superseded, err := gc.successors.isSuperseded(ctx, &s, reader)
+	if err != nil || !superseded {
+		// It may have the best copy of a chunk that was stored again.
 		r.Waiting++
 		return err
 	}
 	if len(kept) > 0 {
+		// The record stays for the tiers that keep their copies.
 		return gc.dropUnkeptCopies(ctx, &s, kept, r)
 	}
 	dir := reader.Directory()
@@ -191,6 +219,30 @@ func (gc *collector) verifyAndDelete(ctx context.Context, s fsapi.Segment, o GCO
 		ids[i] = e.Chunk
 	}
 	return gc.deleteSegment(ctx, s, ids, r)
+}
+
+// noteUnopened decides about a condemned segment whose directory cannot be read for the reason why. It deletes nothing: at
+// most, it leaves the proof to a full scan of the metadata.
+func (gc *collector) noteUnopened(s *fsapi.Segment, why error, pointNeedsIt bool, o GCOptions, r *CollectReport) {
+	lost := isLost(s)
+	awaitsDrive := !lost && gc.copies.diskTolerance(s) < 0
+	scanWanted := lost || o.DeleteUnreadable
+	unknownFormat := fsapi.KindOf(why) == fsapi.NotSupported
+	allDrivesReadable := len(gc.copies.unreadableDrives(s)) == 0
+
+	switch {
+	case pointNeedsIt:
+		// Its record stays in any case.
+		r.Waiting++
+	case awaitsDrive:
+		// Status names the drive, whose return or removal ends the wait.
+		r.Waiting++
+	case scanWanted && allDrivesReadable && !unknownFormat:
+		// Neither a returning drive nor a later release would make it readable.
+		r.unreadable = append(r.unreadable, *s)
+	default:
+		gc.reportSkipped(&r.Skipped, SkippedItem{Segment: s.ID, Err: withUnreadableHint(why)})
+	}
 }
 
 // withUnreadableHint adds the remedy to a corruption error that prevents a deletion.

@@ -54,9 +54,10 @@ func (gc *collector) dropUnkeptCopies(ctx context.Context, s *fsapi.Segment, kep
 	r.ForPoint++
 	held, _ := gc.lag.holders(ctx, s)
 	stays := func(c fsapi.Placement) bool {
-		return slices.Contains(kept, c.Tier) || slices.ContainsFunc(c.Drives, func(id fsapi.DriveID) bool {
-			return slices.Contains(held, id) || id != 0 && !gc.o.Drives.State(id).Readable()
-		})
+		forPoint := slices.Contains(kept, c.Tier)
+		forMetadata := slices.ContainsFunc(c.Drives, func(id fsapi.DriveID) bool { return slices.Contains(held, id) })
+		unreachable := slices.ContainsFunc(c.Drives, func(id fsapi.DriveID) bool { return id != 0 && !gc.o.Drives.State(id).Readable() })
+		return forPoint || forMetadata || unreachable
 	}
 	if !slices.ContainsFunc(s.Copies, func(c fsapi.Placement) bool { return !stays(c) }) {
 		return nil
@@ -118,8 +119,12 @@ func (gc *collector) releaseFromPoints(ctx context.Context, due []fsapi.Segment,
 	kept, _ := gc.keptBytes(due)
 	return gc.points.change(ctx, func(tier string, t *tierPoints) error {
 		for full, bytes := range kept {
-			// The point of a hotter tier may rely on this one.
-			if fsapi.TierRank(tier) > fsapi.TierRank(full) || len(t.points) == 0 && t.round == nil || !gc.needsRoom(ctx, full, bytes, o) {
+			if fsapi.TierRank(tier) > fsapi.TierRank(full) {
+				// Only the points of the full tier, and of hotter ones, may rely on its bytes.
+				continue
+			}
+			hasPoint := len(t.points) > 0 || t.round != nil
+			if !hasPoint || !gc.needsRoom(ctx, full, bytes, o) {
 				continue
 			}
 			gc.o.Log.Warn("a tier is full, and gives up its last complete state to make room for the next", "tier", full)
@@ -187,7 +192,11 @@ func (gc *collector) needsRoom(ctx context.Context, tier string, kept int64, o G
 			if err != nil || !lacksCopy(&s.Segment, tier) {
 				continue
 			}
-			if full = full || i == 0 && gc.isFullFor(ctx, &s.Segment, tier); !full {
+			if !full && i == 0 {
+				full = gc.isFullFor(ctx, &s.Segment, tier)
+			}
+			if !full {
+				// The round can go on without that space.
 				return false
 			}
 			if live > 0 && i > 0 { // the space that is left nearly takes the first
@@ -195,5 +204,7 @@ func (gc *collector) needsRoom(ctx context.Context, tier string, kept int64, o G
 			}
 		}
 	}
-	return full && (room >= 0 || o.SkipDelay && o.only == nil)
+	ownerAsks := o.SkipDelay && o.only == nil
+	makesEnoughRoom := room >= 0
+	return full && (makesEnoughRoom || ownerAsks)
 }

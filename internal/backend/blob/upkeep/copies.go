@@ -217,8 +217,19 @@ func (m *copyManager) deleteSurplus(ctx context.Context, id fsapi.SegmentID, par
 // the surplus may by now be the only good copy.
 func (m *copyManager) dropSurplus(ctx context.Context, id fsapi.SegmentID) error {
 	seg, err := m.o.Meta.Segment(ctx, id)
-	if err != nil || len(seg.SurplusCopies()) == 0 || len(seg.PendingCopies()) > 0 || !seg.Condemned.IsZero() {
+	if err != nil {
 		return ignoreNotExist(err)
+	}
+	if len(seg.SurplusCopies()) == 0 {
+		return nil
+	}
+	if len(seg.PendingCopies()) > 0 {
+		// The surplus stands in for the copy that is still missing.
+		return nil
+	}
+	if !seg.Condemned.IsZero() {
+		// Collect deletes the whole segment.
+		return nil
 	}
 	if m.sortHealthyFirst(&seg) {
 		seg, err = m.o.Meta.ChangeSegment(ctx, id, func(seg *fsapi.Segment) error {
@@ -237,11 +248,20 @@ func (m *copyManager) dropSurplus(ctx context.Context, id fsapi.SegmentID) error
 	return m.dropParts(ctx, id, func(seg *fsapi.Segment) ([]fsapi.Placement, error) {
 		// The order of the replicas decides which ones remain. If it has changed, or must because a drive is leaving, those
 		// are not the ones that were read back.
-		stale := m.sortHealthyFirst(seg) || len(seg.PendingCopies()) > 0 || !m.stillHolds(seg, proof) ||
-			!slices.Equal(seg.FindCopy(proof).Drives, verified)
+		changed := fsapi.Errorf(fsapi.Busy, "segment %v has changed meanwhile", id)
+		if reordered := m.sortHealthyFirst(seg); reordered {
+			return nil, changed
+		}
+		if len(seg.PendingCopies()) > 0 || !m.stillHolds(seg, proof) {
+			return nil, changed
+		}
+		if !slices.Equal(seg.FindCopy(proof).Drives, verified) {
+			return nil, changed
+		}
 		removed := splitSurplus(seg)
-		if stale || !m.stillHolds(seg, proof) { // now without the surplus replicas
-			return nil, fsapi.Errorf(fsapi.Busy, "segment %v has changed meanwhile", id)
+		if !m.stillHolds(seg, proof) {
+			// The copy was complete only with its surplus replicas.
+			return nil, changed
 		}
 		return removed, nil
 	})

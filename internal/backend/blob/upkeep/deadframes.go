@@ -22,10 +22,11 @@ func (s *orphanSweep) adoptDeadFrames(ctx context.Context) error {
 		_, own := s.o.Store.IssuedAt(u.ID) // it may be newer than the listing
 		// If some of its drives lack it, those that are unreachable most likely do, too.
 		lookedFor := isLost(&u.Segment) || slices.ContainsFunc(s.listed, func(id fsapi.DriveID) bool { return hasPartOn(&u.Segment, id) })
+		missing := lookedFor && !s.present[u.ID] && !own
 		switch {
 		case s.present[u.ID] && u.LiveBytes < u.Payload:
 			sources[u.Volume] = append(sources[u.Volume], u.ID)
-		case !s.present[u.ID] && u.LiveBytes > 0 && lookedFor && !own:
+		case missing && u.LiveBytes > 0:
 			lacks[u.Volume] = true
 		}
 		return true

@@ -92,13 +92,19 @@ func (tm *tierManager) overfullDrives(ctx context.Context) []*evictionPlan {
 			continue // unreachable, or of unknown size
 		}
 		p := &evictionPlan{d: d, marks: tm.o.Tiering.watermarksFor(i.Tier), minAge: tm.o.Tiering.MinAge}
-		switch high, promoted := bytesAbove(c, p.marks.High) > 0, tm.state.promoteBytes[i.Tier]; {
-		case requested[i.Tier] || high && c.Avail < min(tm.o.Store.Options().SegmentBytes, c.Total/fullDivisor):
-			p.minAge = 0 // the data that finds no room is younger still
+		aboveHighMark := bytesAbove(c, p.marks.High) > 0
+		full := aboveHighMark && c.Avail < min(tm.o.Store.Options().SegmentBytes, c.Total/fullDivisor)
+		promoted := tm.state.promoteBytes[i.Tier]
+		switch {
+		case full || requested[i.Tier]:
+			// Young copies may go, too: the data that finds no room is younger still.
+			p.minAge = 0
 		case tm.inBackoff(i.ID, false):
 			continue
-		case high:
+		case aboveHighMark:
+			// The usual case: down to the low watermark.
 		case promoted > 0:
+			// Data waits to be promoted, and only idle copies make room for it.
 			p.marks.Low -= min(float64(promoted)/float64(c.Total), p.marks.Low/2)
 			p.minAge, p.minIdle = max(p.minAge, promoteIdle), promoteIdle
 		default:
@@ -136,7 +142,9 @@ func (tm *tierManager) offerVictim(full []*evictionPlan, s *fsapi.Segment, c *fs
 			continue
 		}
 		h, _ := tm.o.Tiering.Heat.Lookup(s.ID)
-		if p.minAge > 0 && now.Sub(s.Created) < p.minAge || p.minIdle > 0 && now.Sub(h.LastRead) < p.minIdle {
+		young := p.minAge > 0 && now.Sub(s.Created) < p.minAge
+		readLately := p.minIdle > 0 && now.Sub(h.LastRead) < p.minIdle
+		if young || readLately {
 			p.spared = true
 			continue
 		}

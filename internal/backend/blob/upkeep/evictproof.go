@@ -57,9 +57,15 @@ func (m *copyManager) proveEviction(ctx context.Context, seg *fsapi.Segment, tie
 			if w.Tier == tier || c == nil || m.readCost(c) != cost {
 				continue
 			}
-			if p = (evictionProof{w, w}); !slices.Contains(pinned, w) {
-				i := slices.IndexFunc(pinned, func(w fsapi.CopySpec) bool { return cost != sourceBucket && m.isPresent(ctx, seg, seg.FindCopy(w)) })
-				if i < 0 { // reading a pinned copy finds the cause, and reports it
+			p = evictionProof{pinned: w, verified: w}
+			if !slices.Contains(pinned, w) {
+				if cost == sourceBucket {
+					// It would cost as much as reading the pinned copy itself.
+					continue
+				}
+				i := slices.IndexFunc(pinned, func(w fsapi.CopySpec) bool { return m.isPresent(ctx, seg, seg.FindCopy(w)) })
+				if i < 0 {
+					// Reading a pinned copy finds the cause, and reports it.
 					continue
 				}
 				p.pinned = pinned[i]

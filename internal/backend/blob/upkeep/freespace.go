@@ -178,10 +178,16 @@ func (f SpaceFreer) FreeDead(ctx context.Context, sh *Shortage) (freed bool, err
 	var sparse []meta.SegmentUse
 	for ; err == nil && len(ids) > 0 && !sh.IsMet(); ids = ids[1:] {
 		s, live, failed := f.gc.o.Meta.SegmentState(ctx, ids[0])
-		if err = ignoreNotExist(failed); failed != nil || !sh.Plan(f.GarbageOf(sh, &s.Segment, live)) {
+		if failed != nil {
+			err = ignoreNotExist(failed)
 			continue
 		}
-		if o.only[s.ID] = true; live > 0 {
+		if helps := sh.Plan(f.GarbageOf(sh, &s.Segment, live)); !helps {
+			// Its space is not on a drive that lacks any, so it keeps its delay.
+			continue
+		}
+		o.only[s.ID] = true
+		if live > 0 {
 			sparse = append(sparse, meta.SegmentUse{Segment: s.Segment, LiveBytes: live})
 		}
 	}
@@ -198,9 +204,17 @@ func (f SpaceFreer) FreeDead(ctx context.Context, sh *Shortage) (freed bool, err
 		return false, err
 	}
 	var r CompactReport
-	for ; err == nil && len(sparse) > 0 && r.Waiting == 0 && moved < f.gc.o.BatchBytes; sparse = sparse[1:] {
-		if cp.copies.checkMovable(&sparse[0].Segment, true) == nil {
-			moved, err = moved+sparse[0].LiveBytes, cp.compactGroup(drive.Reclaiming(ctx), sparse[:1], &r)
+	for i := range sparse {
+		if moved >= f.gc.o.BatchBytes {
+			break // the writer should get its space soon
+		}
+		if cp.copies.checkMovable(&sparse[i].Segment, true) != nil {
+			continue
+		}
+		moved += sparse[i].LiveBytes
+		err = cp.compactGroup(drive.Reclaiming(ctx), sparse[i:i+1], &r)
+		if err != nil || r.Waiting > 0 {
+			break
 		}
 	}
 	unlock()

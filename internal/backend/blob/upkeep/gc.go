@@ -136,9 +136,18 @@ type compactionSearch struct {
 func (last *compactionSearch) repeat(ctx context.Context, cp *compactor) (found bool, err error) {
 	now := cp.o.Clock.Now()
 	classes, changes, err := cp.index.compactable(ctx, func(want []fsapi.CopySpec) bool { return cp.nearlyFull(ctx, want, false) })
-	unchanged := changes == last.changes && !slices.Contains(classes, classThin)
-	if err != nil || last.foundNothing && (unchanged && isRecent(now, last.at, idleRecheck) || isRecent(now, last.at, last.took*searchTimeDivisor)) {
+	if err != nil {
 		return false, err
+	}
+	if last.foundNothing {
+		unchanged := changes == last.changes && !slices.Contains(classes, classThin)
+		if unchanged && isRecent(now, last.at, idleRecheck) {
+			return false, nil
+		}
+		if isRecent(now, last.at, last.took*searchTimeDivisor) {
+			// Searching again so soon would take more than its share of the time.
+			return false, nil
+		}
 	}
 	var r CompactReport
 	began := cp.o.Clock.Now()

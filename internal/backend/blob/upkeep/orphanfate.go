@@ -56,10 +56,12 @@ func (s *orphanSweep) loadOrphan(ctx context.Context, parts adopt.Parts) (o *orp
 		o.recorded = true
 		return o, err
 	}
-	if o.quarantine, o.quarantined, err = s.o.Meta.QuarantineOf(ctx, o.id); err != nil || o.quarantined {
+	o.quarantine, o.quarantined, err = s.o.Meta.QuarantineOf(ctx, o.id)
+	if err != nil || o.quarantined {
 		return o, err
 	}
-	if o.dead, err = s.o.Meta.HasTombstone(ctx, o.id); err != nil || o.dead {
+	o.dead, err = s.o.Meta.HasTombstone(ctx, o.id)
+	if err != nil || o.dead {
 		return o, err
 	}
 	// The metadata cannot go back under an open store. So an id of this process that has no record has never had one.
@@ -102,27 +104,37 @@ func (s *orphanSweep) decideOrphan(ctx context.Context, o *orphan) error {
 	takenOver := slices.ContainsFunc(s.timeline.TakenOver, o.parts.IsOn)
 	switch {
 	case o.recorded:
+		// Its record was committed after the listing.
 		return nil
 	case o.inFlight:
+		// Its writer may yet commit the record.
 		s.report.Waiting += len(o.parts)
 		return nil
 	case o.dead && !takenOver:
 		return s.examine(ctx, o, true)
 	}
+
+	// Nothing proves that it is dead, so it gets a quarantine record before anything else is done.
 	q := o.quarantine
-	isNew := slices.ContainsFunc(o.parts, func(p adopt.Part) bool { _, known := q.Bytes[p.Drive]; return !known })
-	o.discovered, o.seenBefore = !o.quarantined, !isNew && !takenOver
-	if !o.quarantined || isNew && q.Cause == meta.CauseForeign { // a further part may open
+	hasNewPart := slices.ContainsFunc(o.parts, func(p adopt.Part) bool { _, known := q.Bytes[p.Drive]; return !known })
+	o.discovered = !o.quarantined
+	o.seenBefore = !hasNewPart && !takenOver
+	mayOpenNow := hasNewPart && q.Cause == meta.CauseForeign
+	if o.discovered || mayOpenNow {
 		q = s.explain(o.parts)
 	}
 	if takenOver && q.Cause != meta.CauseForeign {
+		// The other history's files belong in lost+found.
 		q.Cause = meta.CauseNewer
 	}
 	q.Bytes = s.bytesOf(o.parts, q.Bytes)
 	if err := s.putQuarantine(ctx, o, q); err != nil {
 		return err
 	}
-	if ended := !o.discovered && s.quarantineEnds(&q); isNew || ended || s.needsAnotherLook(&q) {
+
+	// The owner cannot have meant to release what this sweep has only just found.
+	ended := !o.discovered && s.quarantineEnds(&q)
+	if hasNewPart || ended || s.needsAnotherLook(&q) {
 		return s.examine(ctx, o, ended)
 	}
 	s.report.Quarantined += len(o.parts)
@@ -131,20 +143,26 @@ func (s *orphanSweep) decideOrphan(ctx context.Context, o *orphan) error {
 
 // explain returns the quarantine record for a segment that is seen for the first time.
 func (s *orphanSweep) explain(parts adopt.Parts) meta.Quarantine {
-	t, q := &s.timeline, meta.Quarantine{Cause: meta.CauseUnknown, Since: s.o.Clock.Now().UTC()}
-	if t.Rewind != nil && slices.ContainsFunc(parts, func(p adopt.Part) bool { return t.Awaits(p.Drive) }) {
-		if q.Cause = meta.CauseNewer; t.Rewind.Rollback {
-			q.Cause = meta.CauseRollback
-		}
-		return q
-	}
-	restart, found := s.restartAfter(parts.ID())
-	_, nearItsEnd := blob.BatchesAhead(parts.ID(), restart.Seq)
+	t := &s.timeline
+	q := meta.Quarantine{Cause: meta.CauseUnknown, Since: s.o.Clock.Now().UTC()}
+	firstSweepSinceRewind := t.Rewind != nil && slices.ContainsFunc(parts, func(p adopt.Part) bool { return t.Awaits(p.Drive) })
+	restart, restarted := s.restartAfter(parts.ID())
+	_, nearEndOfRun := blob.BatchesAhead(parts.ID(), restart.Seq)
+
 	switch {
-	case !found:
-	case s.fromImage[restart.Number]:
+	case firstSweepSinceRewind && t.Rewind.Rollback:
+		// The owner chose to go back to before it.
+		q.Cause = meta.CauseRollback
+	case firstSweepSinceRewind:
+		// The restored metadata ends before it.
 		q.Cause = meta.CauseNewer
-	case nearItsEnd:
+	case !restarted:
+		// No recorded start follows its run, so nothing explains it.
+	case s.fromImage[restart.Number]:
+		// The next start was from an image that lacks durable batches of its run.
+		q.Cause = meta.CauseNewer
+	case nearEndOfRun:
+		// The run crashed before it recorded the segment.
 		q.Cause, q.Restart = meta.CauseCrash, restart.Number
 	}
 	return q
@@ -173,13 +191,16 @@ func (s *orphanSweep) needsAnotherLook(q *meta.Quarantine) bool {
 	return s.rewound || s.request.SkipDelay // files may lack other chunks now
 }
 
+// wantsNewFiles reports whether the unknown chunks of a segment go to lost+found. q is zero if it is not in quarantine.
 func (s *orphanSweep) wantsNewFiles(q *meta.Quarantine) bool {
-	return q.Cause == meta.CauseNewer || q.Cause != "" && s.request.Quarantine == RestoreQuarantine
+	ownerAsks := q.Cause != "" && s.request.Quarantine == RestoreQuarantine
+	return q.Cause == meta.CauseNewer || ownerAsks
 }
 
 // examine reads a segment's directory, and adopts what is wanted. If nothing is, and mayDelete is set, it deletes the segment.
 func (s *orphanSweep) examine(ctx context.Context, o *orphan, mayDelete bool) error {
 	if o.dead && s.adoptOnly && !s.rewound {
+		// This sweep deletes nothing, and only a rewind makes files lack the chunks of a dead segment.
 		return nil
 	}
 	c, err := s.adopter.Examine(ctx, o.parts)
@@ -196,13 +217,16 @@ func (s *orphanSweep) examine(ctx context.Context, o *orphan, mayDelete bool) er
 	newFiles := s.wantsNewFiles(&o.quarantine) && c.UnknownShare() > 0 && !mayDelete
 	switch {
 	case c.IsNeeded() || newFiles:
+		// It has the only copy of something, whatever its tombstone or its time in quarantine says.
 		return s.adoptSegment(ctx, o, c, newFiles)
 	case mayDelete:
 		return s.deleteOrphan(ctx, o.parts, c)
 	}
 	s.report.Quarantined += len(o.parts)
 	q := o.quarantine
-	if q.Examined, q.Damaged = true, false; q.Cause == meta.CauseNewer { // the store has all its chunks
+	q.Examined, q.Damaged = true, false
+	if q.Cause == meta.CauseNewer {
+		// The store has all its chunks, so its quarantine may now end with time.
 		q.Cause = meta.CauseUnknown
 	}
 	return s.putQuarantine(ctx, o, q)
@@ -218,7 +242,9 @@ func (s *orphanSweep) adoptSegment(ctx context.Context, o *orphan, c *adopt.Cand
 		}
 	}
 	err := s.adopter.Adopt(ctx, c, newFiles)
-	if _, unrecorded := s.o.Meta.Segment(ctx, o.id); err == nil || !o.recorded && unrecorded == nil {
+	_, lookupErr := s.o.Meta.Segment(ctx, o.id)
+	gotRecord := !o.recorded && lookupErr == nil // an adoption may fail after that
+	if err == nil || gotRecord {
 		s.keptChanged = true
 	}
 	if err != nil {
@@ -236,11 +262,15 @@ func (s *orphanSweep) adoptSegment(ctx context.Context, o *orphan, c *adopt.Cand
 	s.o.Log.Info("adopted a segment that the metadata did not know", "segment", o.id, "lost+found", newFiles)
 
 	left := c.UnknownShare()
-	if undoNeeds := s.timeline.Hold.Active(); wasDead || left == 0 && !undoNeeds {
+	undoNeeds := s.timeline.Hold.Active()
+	if wasDead || left == 0 && !undoNeeds {
+		// What was not adopted had died before, or there is nothing of the kind.
 		return s.endQuarantine(ctx, o.id)
 	}
 	q := o.quarantine
-	if q.Damaged, q.Bytes, q.CopiedTo = false, nil, nil; left == 0 {
+	q.Damaged, q.Bytes, q.CopiedTo = false, nil, nil // its record accounts for its parts now
+	if left == 0 {
+		// Only an undo keeps it in quarantine.
 		q.Cause = meta.CauseRollback
 	}
 	return s.putQuarantine(ctx, o, q)
@@ -259,7 +289,8 @@ func (s *orphanSweep) notAdopted(ctx context.Context, o *orphan, why error) erro
 		s.report.Skipped = append(s.report.Skipped, SkippedItem{Segment: o.id, Err: why})
 	}
 	wantedGone := errors.Is(why, adopt.ErrKeyDestroyed)
-	if !o.seenBefore && !wantedGone || isTransient(why) {
+	isNews := !o.seenBefore && !wantedGone
+	if isNews || isTransient(why) {
 		s.problem(unknownSegmentText(o.id, why))
 	}
 	return nil
@@ -288,13 +319,18 @@ func (s *orphanSweep) decideUnopened(ctx context.Context, o *orphan, mayDelete b
 	case inherited:
 		return s.keepForeign(ctx, o)
 	case s.isUndecodable(why) && mayDelete:
+		// All drives were listed, and too few of its shards exist.
 		return s.deleteOrphan(ctx, o.parts, nil)
-	case fsapi.KindOf(why) == fsapi.NotExist && o.dead: // Collect has deleted it since the listing
+	case fsapi.KindOf(why) == fsapi.NotExist && o.dead:
+		// Collect has deleted it since the listing.
 		return nil
 	case !tooFew && adopt.IsPermanent(why):
 		return s.decideDamaged(ctx, o, why)
 	}
-	if s.wantsNewFiles(&o.quarantine) || s.rewound && isTransient(why) {
+
+	// It may open later, so it stays.
+	filesMayLackIt := s.rewound && isTransient(why)
+	if s.wantsNewFiles(&o.quarantine) || filesMayLackIt {
 		if err := s.notAdopted(ctx, o, why); err != nil {
 			return err
 		}
@@ -304,6 +340,7 @@ func (s *orphanSweep) decideUnopened(ctx context.Context, o *orphan, mayDelete b
 	}
 	s.report.Waiting += len(o.parts)
 	if o.dead || o.quarantine.Cause == meta.CauseCrash {
+		// An interrupted deletion or write explains the missing shards.
 		return nil
 	}
 	q := o.quarantine
@@ -315,11 +352,19 @@ func (s *orphanSweep) decideUnopened(ctx context.Context, o *orphan, mayDelete b
 // alone cannot tell if it is unencrypted, or if its other shards are on that store's other drives.
 func (s *orphanSweep) isInherited(ctx context.Context, o *orphan, why error) (bool, error) {
 	ambiguous := errors.Is(why, blob.ErrMaybeForeign) || errors.Is(why, adopt.ErrTooFewShards)
-	if !ambiguous || !adopt.IsPermanent(why) || o.dead || s.o.HadOtherOwner == nil {
+	if !ambiguous || !adopt.IsPermanent(why) {
 		return false, nil
 	}
-	partsAway := slices.ContainsFunc(s.unlisted, func(id fsapi.DriveID) bool { return o.quarantine.Bytes[id] > 0 })
-	if o.quarantine.Cause != meta.CauseForeign && (o.quarantine.Examined || partsAway) { // it has opened before, or may when they return
+	if o.dead {
+		// This store has issued its id or recorded its death.
+		return false, nil
+	}
+	if s.o.HadOtherOwner == nil {
+		return false, nil
+	}
+	partsUnreachable := slices.ContainsFunc(s.unlisted, func(id fsapi.DriveID) bool { return o.quarantine.Bytes[id] > 0 })
+	if o.quarantine.Cause != meta.CauseForeign && (o.quarantine.Examined || partsUnreachable) {
+		// It has opened before, or may when those parts return.
 		return false, nil
 	}
 	for _, p := range o.parts {
@@ -353,21 +398,27 @@ func (s *orphanSweep) keepForeign(ctx context.Context, o *orphan) error {
 // decideDamaged handles a segment whose directory is damaged in every copy, or sealed with another store's key. Nothing
 // says what it holds, so it is deleted only on request.
 func (s *orphanSweep) decideDamaged(ctx context.Context, o *orphan, why error) error {
-	q, action := o.quarantine, s.request.Quarantine
 	if o.isForeign(why) {
-		if s.rewound && q.Cause != meta.CauseForeign && errors.Is(why, blob.ErrMaybeForeign) {
-			if err := s.salvage(ctx, o, s.wantsNewFiles(&q), why); err != nil {
+		mayBeOwn := errors.Is(why, blob.ErrMaybeForeign) && o.quarantine.Cause != meta.CauseForeign
+		if s.rewound && mayBeOwn {
+			// Restored files may lack chunks that its frames still have.
+			if err := s.salvage(ctx, o, s.wantsNewFiles(&o.quarantine), why); err != nil {
 				return s.keep(ctx, o.parts, err)
 			}
 		}
 		return s.keepForeign(ctx, o)
 	}
+
+	action := s.request.Quarantine
 	old := s.oldEnough(o.parts, s.request.SkipDelay)
-	deleting := s.request.DeleteUnreadable && old || o.quarantined && !o.discovered && action.releases()
+	released := o.quarantined && !o.discovered && action.releases()
+	deleting := released || s.request.DeleteUnreadable && old
 	if o.quarantined {
-		// DeleteUnreadable asks to delete what cannot be read, so all that can is saved first.
+		q := o.quarantine
+		// A release gives the content up. DeleteUnreadable asks to delete what cannot be read, so all that can is saved first.
 		newFiles := !action.releases() && (s.wantsNewFiles(&q) || deleting)
-		if !q.Salvaged && (newFiles || deleting || s.rewound) {
+		framesWanted := newFiles || deleting || s.rewound
+		if !q.Salvaged && framesWanted {
 			if err := s.salvage(ctx, o, newFiles, why); err != nil {
 				return s.keep(ctx, o.parts, err)
 			}
@@ -378,13 +429,18 @@ func (s *orphanSweep) decideDamaged(ctx context.Context, o *orphan, why error) e
 			return err
 		}
 	}
+
+	mayHaveIntactCopy := o.quarantined && len(s.unlisted) > 0
 	switch {
-	case deleting && o.quarantined && len(s.unlisted) > 0: // the tombstone would also condemn an intact copy there
+	case deleting && mayHaveIntactCopy:
+		// The tombstone would also condemn a copy on the unreachable drive.
 		return s.keep(ctx, o.parts, fsapi.Errorf(fsapi.Precondition, "it cannot be read, and a drive that may have another copy is unreachable"))
 	case deleting:
+		// deleteUnreadable first checks that nothing refers to it.
 		s.unreadable = append(s.unreadable, o.parts)
 		return nil
 	case !old:
+		// It may still be being written.
 		s.report.Waiting += len(o.parts)
 		return nil
 	}
@@ -417,7 +473,10 @@ func (gc *collector) oldEnough(parts adopt.Parts, skipDelay bool) bool {
 		return true
 	}
 	cutoff := gc.o.Ages().Cutoff(orphanDelay)
-	return !at.After(cutoff) && !slices.ContainsFunc(parts, func(p adopt.Part) bool { return p.Blob.Created.After(cutoff) })
+	// Either the writer's clock or the drive's may be wrong, so both must agree.
+	oldByID := !at.After(cutoff)
+	youngOnDrive := slices.ContainsFunc(parts, func(p adopt.Part) bool { return p.Blob.Created.After(cutoff) })
+	return oldByID && !youngOnDrive
 }
 
 // deleteUnreadable deletes the segments in s.unreadable to which a full metadata scan finds no reference.

@@ -54,8 +54,10 @@ func quarantineStart(q *meta.Quarantine, hold meta.UndoHold) time.Time {
 func (s *orphanSweep) quarantineEnds(q *meta.Quarantine) bool {
 	switch action := s.request.Quarantine; {
 	case s.adoptOnly, action == RestoreQuarantine:
+		// This sweep is there to bring data back.
 		return false
 	case q.Cause == meta.CauseForeign:
+		// Another store may still need it, so the owner must name such data.
 		return action == ReleaseForeign
 	case action.releases():
 		return true
@@ -140,8 +142,10 @@ func (s *orphanSweep) reviewAdopted(ctx context.Context, o *orphan, seg *fsapi.S
 		s.keptChanged = true
 		return s.endQuarantine(ctx, o.id)
 	}
-	if q := o.quarantine; len(q.Bytes) > 0 && seg.Condemned.IsZero() { // its adoption or deletion was interrupted
-		q.Bytes, q.CopiedTo, s.keptChanged = nil, nil, true
+	if q := o.quarantine; len(q.Bytes) > 0 && seg.Condemned.IsZero() {
+		// Its adoption or deletion was interrupted. Its record accounts for its parts.
+		q.Bytes, q.CopiedTo = nil, nil
+		s.keptChanged = true
 		if err := s.putQuarantine(ctx, o, q); err != nil {
 			return err
 		}
@@ -217,7 +221,9 @@ func (s *orphanSweep) boundCrashLeftovers(ctx context.Context) error {
 	sum := DriveBytes{}
 	err := s.o.Meta.Quarantined(ctx, func(id fsapi.SegmentID, q meta.Quarantine) {
 		undoNeeds := s.timeline.Hold.Since.After(q.Since)
-		if q.Cause == meta.CauseCrash && !q.Damaged && !undoNeeds && s.orphans[id] != nil {
+		mustStay := undoNeeds || q.Damaged // nobody knows what a damaged one holds
+		listed := s.orphans[id] != nil
+		if q.Cause == meta.CauseCrash && listed && !mustStay {
 			leftovers = append(leftovers, &orphan{id: id, quarantine: q})
 			sum.Add(1, q.Bytes)
 		}
@@ -230,7 +236,11 @@ func (s *orphanSweep) boundCrashLeftovers(ctx context.Context) error {
 	latest := leftovers[len(leftovers)-1].quarantine.Restart
 	for _, l := range leftovers {
 		parts := s.orphans[l.id]
-		if l.quarantine.Restart == latest || !slices.ContainsFunc(parts, func(p adopt.Part) bool { return excess[p.Drive] > 0 }) {
+		if l.quarantine.Restart == latest {
+			continue
+		}
+		freesNeededSpace := slices.ContainsFunc(parts, func(p adopt.Part) bool { return excess[p.Drive] > 0 })
+		if !freesNeededSpace {
 			continue
 		}
 		excess.Add(-1, l.quarantine.Bytes)

@@ -89,7 +89,9 @@ func (gc *collector) EvacuateQuarantine(ctx context.Context, id fsapi.DriveID) (
 	if err != nil {
 		return left, err
 	}
-	if due, _ := gc.dues.get(id); !due && !t.Awaits(id) && left.Pending+left.Stuck == 0 {
+	sweepDue, _ := gc.dues.get(id)
+	mayHaveUnknown := sweepDue || t.Awaits(id)
+	if !mayHaveUnknown && left.Pending+left.Stuck == 0 {
 		return left, nil
 	}
 	s := gc.newOrphanSweep(GCOptions{})
@@ -100,7 +102,9 @@ func (gc *collector) EvacuateQuarantine(ctx context.Context, id fsapi.DriveID) (
 	}
 	unexamined := t.Awaits(id) && !slices.Contains(s.listed, id)
 	works := gc.o.Drives.State(id).Readable() || slices.Contains(s.listed, id)
-	if works && !gc.o.Preserved(id) && (left.Pending > 0 || unexamined) {
+	canCopyMore := works && !gc.o.Preserved(id)
+	leftToCopy := left.Pending > 0 || unexamined
+	if canCopyMore && leftToCopy {
 		return left, errors.Join(fsapi.Errorf(fsapi.Busy, "the drive's quarantined data could not be copied yet (see 'strake quarantine list')"), s.copyErr, sweepErr)
 	}
 	return left, gc.o.Meta.Sync(ctx)

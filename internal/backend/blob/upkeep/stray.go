@@ -56,8 +56,16 @@ func (s *orphanSweep) decideStraysOf(ctx context.Context, parts adopt.Parts) err
 // closed, D4). The caller holds the segment's delete lock.
 func (s *orphanSweep) decideStray(ctx context.Context, p *adopt.Part) error {
 	seg, err := s.o.Meta.Segment(ctx, p.Segment)
-	if err != nil || p.IsRecordedIn(&seg) || !seg.Condemned.IsZero() {
+	if err != nil {
 		return ignoreNotExist(err)
+	}
+	if p.IsRecordedIn(&seg) {
+		// It was recorded after the listing.
+		return nil
+	}
+	if !seg.Condemned.IsZero() {
+		// Collect decides about the whole segment.
+		return nil
 	}
 	if !s.strayOldEnough(p, s.request.SkipDelay) {
 		s.report.Waiting++
@@ -67,6 +75,7 @@ func (s *orphanSweep) decideStray(ctx context.Context, p *adopt.Part) error {
 		return s.adoptPart(ctx, p, &seg, c, spec, n)
 	}
 	if len(seg.PendingCopies()) > 0 || len(s.copies.unreadableDrives(&seg)) > 0 {
+		// The segment has less than its policy asks for, so the stray may yet be needed.
 		s.report.Waiting++
 		return nil
 	}
@@ -123,14 +132,17 @@ func (gc *collector) findSlot(p *adopt.Part, seg *fsapi.Segment) (*fsapi.Placeme
 		return nil, fsapi.CopySpec{}, 0
 	}
 	for _, w := range seg.PendingCopies() {
-		if w.Tier != p.On.Info().Tier || (w.K > 0) != p.IsShard || p.IsShard && p.Index >= w.K+w.M {
+		sameKind := (w.K > 0) == p.IsShard
+		indexFits := !p.IsShard || p.Index < w.K+w.M
+		if w.Tier != p.On.Info().Tier || !sameKind || !indexFits {
 			continue
 		}
 		c := fsapi.Placement{Tier: w.Tier, K: w.K, M: w.M, Drives: make([]fsapi.DriveID, w.K+w.M)}
 		if have := seg.FindCopy(w); have != nil {
 			c = have.Clone()
 		}
-		if slices.Contains(c.Drives, p.Drive) || !p.IsShard && c.Count() >= w.Replicas {
+		enoughReplicas := !p.IsShard && c.Count() >= w.Replicas
+		if enoughReplicas || slices.Contains(c.Drives, p.Drive) {
 			continue
 		}
 		n := p.Index

@@ -156,18 +156,28 @@ func (sc *successorChecker) successorState(ctx context.Context, old *fsapi.Segme
 		return len(old.Want) > 1, nil, nil
 	}
 	s, err := sc.copies.o.Meta.Segment(ctx, id)
-	s.Copies = fsapi.SurvivingCopies(s.Copies, tolerance.Without(sc.copies.o.Damage.Confirmed(id)...))
-	switch {
-	case err != nil:
+	if err != nil {
 		return false, nil, ignoreNotExist(err)
-	case isLost(&s):
+	}
+	s.Copies = fsapi.SurvivingCopies(s.Copies, tolerance.Without(sc.copies.o.Damage.Confirmed(id)...))
+	if isLost(&s) {
 		return false, &s, nil
-	case sc.copies.diskTolerance(&s) < 0:
+	}
+	if sc.copies.diskTolerance(&s) < 0 {
+		// It cannot be read now, and its drives may never return.
 		return true, nil, nil
 	}
-	return slices.ContainsFunc(sc.copies.durableTiers(old), func(tier string) bool {
-		return !coversTiers(&s, []string{tier}) && !sc.needsSpace(ctx, &s, tier)
-	}), nil, nil
+	for _, tier := range sc.copies.durableTiers(old) {
+		if coversTiers(&s, []string{tier}) {
+			continue
+		}
+		if sc.needsSpace(ctx, &s, tier) {
+			// Each would wait for the other: the new copy needs the space of the old one.
+			continue
+		}
+		return true, nil, nil
+	}
+	return false, nil, nil
 }
 
 // needsSpace reports whether a segment's pending copy on a tier waits for free space, which only deleting can give.
