@@ -155,12 +155,6 @@ func TestReplace(t *testing.T) {
 		t.Errorf("%+v", v)
 	}
 	n.voters(3, all...)
-	// The leader lists the new voters during joint consensus, which still needs two of the old ones. The first write
-	// commits after its end, and the second tells the followers so.
-	for _, path := range []string{"/e", "/f"} {
-		files[path] = n.file(100)
-		one.run("put", files[path], path)
-	}
 	one.kill()
 	for path, local := range files {
 		spare.holds(path, local)

@@ -26,6 +26,16 @@ func (ns *Nodes) isVoter(n member.NodeID) bool {
 	return m.Leader || ns.o.Term.RaftID(n) == voter.ID(&m)
 }
 
+// hasJoinedVoters is isVoter for reports. It is false until the change that adds the node has left joint consensus: an
+// operator who sees the new voter may switch an old one off.
+func (ns *Nodes) hasJoinedVoters(n member.NodeID) bool {
+	if !ns.isVoter(n) {
+		return false
+	}
+	id := ns.o.Term.RaftID(n)
+	return !ns.o.Term.RaftNode().Status().Members.Joining(id)
+}
+
 // inRaft reports whether Raft lists any incarnation of a node as a voter. t may be nil.
 func inRaft(t Term, n member.NodeID) bool { return t != nil && t.RaftID(n) != 0 }
 

@@ -28,7 +28,7 @@ func (ns *Nodes) Describe() (api.Cluster, error) {
 			NodeID: uint32(m.NodeID), Name: m.Name, Leader: m.Leader, Address: m.Address, Site: m.Site, Rack: m.Rack,
 			State: api.NodeOnline, Version: api.Version(),
 		}
-		v.Voter, v.Role, v.Slow = ns.isVoter(m.NodeID), m.Role.Name(), slow[m.Name].Text
+		v.Voter, v.Role, v.Slow = ns.hasJoinedVoters(m.NodeID), m.Role.Name(), slow[m.Name].Text
 		if m.Leader && ns.o.Term == nil {
 			v.Drives = len(ns.o.Drives().Table.OnNode(""))
 		} else {

@@ -16,11 +16,21 @@ import (
 type Members struct {
 	Voters, Learners []NodeID
 
-	joint bool // a majority of the former voters is needed, too
+	joint  bool     // a majority of the former voters is needed, too
+	former []NodeID // the voters before the change, while joint
+}
+
+// Joining reports whether a node is a new voter of a change that is still in joint consensus. Until that ends, the group
+// needs a majority of the former voters, so the node cannot stand in for one of them.
+func (m Members) Joining(id NodeID) bool {
+	return m.joint && slices.Contains(m.Voters, id) && !slices.Contains(m.former, id)
 }
 
 func membersOf(c *pb.ConfState) (m Members) {
 	m.joint = len(c.GetVotersOutgoing()) > 0
+	for _, id := range c.GetVotersOutgoing() {
+		m.former = append(m.former, NodeID(id))
+	}
 	for _, id := range c.GetVoters() {
 		m.Voters = append(m.Voters, NodeID(id))
 	}
