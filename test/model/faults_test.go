@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -122,8 +123,18 @@ func damageFile(w *world, s step) error {
 	if err := errors.Join(readBack(w), runJob(w, "scrub", "deep"), quiesce(w)); err != nil {
 		return err
 	}
-	awaitStatus(w, "the damage has left no problem", func(s api.Status) bool { return len(s.Problems) <= len(before.Problems) })
+	awaitStatus(w, "the damage has left no problem", func(s api.Status) bool {
+		return !slices.ContainsFunc(s.Problems, func(p string) bool { return !hasProblem(before, p) })
+	})
 	return fsck(w, s)
+}
+
+var figures = regexp.MustCompile(`\b\d[\d.]*( ?([KMGT]i?)?B\b)?`)
+
+// hasProblem reports whether a status has a problem, in which only amounts and times may differ.
+func hasProblem(s api.Status, problem string) bool {
+	want := figures.ReplaceAllString(problem, "N")
+	return slices.ContainsFunc(s.Problems, func(p string) bool { return figures.ReplaceAllString(p, "N") == want })
 }
 
 func damageSegment(w *world, s step) error {

@@ -54,7 +54,8 @@ func save(w *world, s step) error {
 	if old != nil && s.door == ownMount && s.how != aside && (len(sc.names(old)) > 1 || old.rewrites == 10) {
 		return errSkip
 	}
-	if s.door == "webdav" && sc.isLocked(old) { // which answers 423, unless the lock has ended with its rights
+	locked := s.door == "webdav" && sc.isLocked(old)
+	if locked && !sc.keepsLock(old) {
 		return errSkip
 	}
 	by.streams = s.how == streamed && s.door != "s3"
@@ -65,6 +66,12 @@ func save(w *world, s step) error {
 			return expect(false, err)
 		}
 		return nil
+	}
+	if locked && s.how == aside {
+		return expectLocked(by.rename(s.path, backup))
+	}
+	if locked {
+		return expectLocked(by.write(s.path, data))
 	}
 	if err := w.makeSceneDir(path.Dir(s.path)); err != nil {
 		return err
@@ -104,9 +111,13 @@ func move(w *world, s step) error {
 	sc, by := w.scene, w.actor(s)
 	n, old := sc.at(s.path), sc.at(s.to)
 	if n == nil || sc.fixed(s.path) || sc.fixed(s.to) || !sc.at(path.Dir(s.to)).isDir() || below(s.to, s.path) ||
-		old != nil && (old == n || old.isDir() || n.isDir()) || s.door == "webdav" && (sc.isLocked(old) || sc.hasLocks(s.path)) || // as in save
+		old != nil && (old == n || old.isDir() || n.isDir()) ||
 		below(s.path, docsDir) != below(s.to, docsDir) || below(s.path, docsDir) && s.door == ownMount {
 		return errSkip
+	}
+	locked := s.door == "webdav" && (sc.keepsLock(old) || sc.keepsLock(n))
+	if s.door == "webdav" && !locked && (sc.isLocked(old) || sc.hasLocks(s.path)) {
+		return errSkip // the lock may have ended, or is below a directory
 	}
 	err := by.rename(s.path, s.to)
 	crossing := sc.hasLinksOutside(s.path) && sc.crosses(by.credential, path.Dir(s.path), path.Dir(s.to))
@@ -116,6 +127,8 @@ func move(w *world, s step) error {
 			return nil
 		}
 		return expect(false, err)
+	case locked && (!crossing || !isCrossDevice(err)):
+		return expectLocked(err)
 	case crossing:
 		return expectCrossing(err)
 	case isCrossDevice(err) && sc.hasLinksOutside(s.path) && sc.crosses(by.credential, s.path, s.to):
@@ -274,6 +287,24 @@ func holdLock(w *world, s step) error {
 	// A lock of the process would end when a check closes the same file.
 	if err := unix.FcntlFlock(c.locked.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_WRLCK}); err != nil {
 		return violated("locks", "nobody has the lock, but it is refused: %v", err)
+	}
+	return nil
+}
+
+// keepsLock reports whether a computer has locked n, and may still write it. Otherwise the lock may have ended.
+func (sc *scene) keepsLock(n *inode) bool {
+	for _, c := range sc.credentials {
+		if c.locked != nil && c.locked.node == n {
+			return !slices.ContainsFunc(sc.names(n), func(p string) bool { return !sc.may(c, writing, p) })
+		}
+	}
+	return false
+}
+
+// expectLocked checks WebDAV's answer to a change of a file that a computer has locked.
+func expectLocked(err error) error {
+	if !hasStatus(err, http.StatusLocked) {
+		return violated("locks", "a computer has the lock, so WebDAV must answer 423: %v", err)
 	}
 	return nil
 }

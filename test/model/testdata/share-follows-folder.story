@@ -6,6 +6,9 @@ credential-add user=ben name=laptop how=computer
 save by=anna door=rest path=/home/anna/d/e/f
 share by=anna user=ben path=/home/anna/d/e how=write
 hold-lock by=laptop path=/home/anna/d/e/f
+save by=anna door=webdav path=/home/anna/d/e/f
+save by=anna door=webdav path=/home/anna/d/e/f how=aside
+move by=anna door=webdav path=/home/anna/d/e/f to=/home/anna/d/e/h
 move by=anna door=rest path=/home/anna/d to=/home/anna/x
 save by=anna door=rest path=/home/anna/d/e/f
 move door=rest path=/home/anna/x/e to=/team/e
