@@ -45,7 +45,7 @@ func (g *globals) hasOwnServer() bool {
 func (g *globals) connected() (*connection.Server, error) {
 	named := g.Server != "" || g.Token != "" || g.TokenFile != "" || g.group != nil || g.Data != defaultData()
 	if named || g.local || g.hasOwnServer() {
-		return nil, nil //nolint:nilnil // the other ways to a server apply
+		return nil, nil // the other ways to a server apply
 	}
 	s, err := savedServer()
 	if errors.Is(err, fsapi.NotExist) {
@@ -62,7 +62,7 @@ func (c *mountCmd) savedServer(g *globals) (*connection.Server, error) {
 	case c.Via == "fuse" && c.User == "" && c.SecretFile == "" && c.Path == "" && !c.Print:
 		return g.connected()
 	}
-	return nil, nil //nolint:nilnil // the flags say what to mount
+	return nil, nil // the flags say what to mount
 }
 
 // attachSaved mounts a volume of a saved server, as the device's user.

@@ -178,7 +178,7 @@ func trusted() []string {
 func trust(server string) error {
 	name, err := trustFile()
 	if err != nil {
-		return nil //nolint:nilerr // the user is asked again next time
+		return nil // the user is asked again next time
 	}
 	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
 		return err

@@ -20,7 +20,7 @@ func (f *bucketKeyFlags) keys() (*api.BucketKeys, error) {
 		if f.SecretKeyFile != "" {
 			return nil, fsapi.Errorf(fsapi.Invalid, "--secret-key-file needs --access-key, too")
 		}
-		return nil, nil //nolint:nilnil // the server looks for credentials by itself
+		return nil, nil // the server looks for credentials by itself
 	}
 	secret, err := f.secret()
 	return &api.BucketKeys{AccessKey: f.AccessKey, SecretKey: secret}, err

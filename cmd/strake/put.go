@@ -181,7 +181,7 @@ func (p *put) entry(ctx context.Context, name, dst string, d os.DirEntry) error 
 // a mount below from, as with ~/strake in a copy of ~, it returns the mounts to skip, relative to from.
 func (p *put) checkOverlap(ctx context.Context, from, to string) (skip []string, err error) {
 	if fi, err := os.Stat(from); err != nil || !fi.IsDir() {
-		return nil, nil //nolint:nilerr // the copy reports the error
+		return nil, nil // the copy reports the error
 	}
 	root, err := filepath.Abs(from)
 	if err != nil {

@@ -116,7 +116,7 @@ func askServer(ctx context.Context, s *connection.Server) (*api.Status, error) {
 	c.EnableRetries()
 	status, err := client.Invoke(ctx, c, apiv1.Status, api.Empty{})
 	if errors.Is(err, fsapi.Access) {
-		return nil, nil //nolint:nilnil // a member
+		return nil, nil
 	}
 	if err != nil {
 		return nil, err

@@ -21,7 +21,7 @@ type containerdDoor struct {
 func openContainerd(_ context.Context, s *server, _ *config.Config) (door, error) {
 	c := &s.cfg.Containerd
 	if !c.Socket {
-		return nil, nil //nolint:nilnil // the door is off
+		return nil, nil // the door is off
 	}
 	if _, _, err := s.store.Volumes.Volume(c.Volume); err != nil {
 		return nil, fsapi.Errorf(fsapi.KindOf(err), "containerd.volume: %w", err)

@@ -22,7 +22,7 @@ func openDiscovery(ctx context.Context, s *server, cfg *config.Config) (door, er
 		s.log.Warn("discovery.announce is set, but the REST door is not reached from other machines: nothing is announced", "listen", listen)
 	}
 	if !c.Announce || !discovery.IsNonLoopback(listen) {
-		return nil, nil //nolint:nilnil // the door is off
+		return nil, nil // the door is off
 	}
 	host, _ := os.Hostname() // "" on an error
 	svc := discovery.Service{Name: cmp.Or(c.Name, host, "strake"), Address: listen, Version: api.Version(), TLS: scheme == "https"}

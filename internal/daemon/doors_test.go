@@ -38,7 +38,7 @@ func openHello(ctx context.Context, s *server, _ *config.Config) (door, error) {
 		for {
 			c, err := l.Accept()
 			if err != nil {
-				return nil //nolint:nilerr // it was shut down
+				return nil // it was shut down
 			}
 			fs, name, err := s.store.Volumes.Volume("")
 			a, _ := vfs.Walk(ctx, fs, fsapi.Root, "/", true)

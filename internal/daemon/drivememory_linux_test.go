@@ -20,7 +20,7 @@ func TestNewDriveInMemoryIsNoted(t *testing.T) {
 	if device.FileSystemAt("/dev/shm").Type != "tmpfs" {
 		harness.Missing(t, "a tmpfs at /dev/shm")
 	}
-	memory, err := os.MkdirTemp("/dev/shm", "strake-test") //nolint:usetesting // it must be on tmpfs
+	memory, err := os.MkdirTemp("/dev/shm", "strake-test") // it must be on tmpfs
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -35,7 +35,7 @@ type nbdPort struct {
 func openNBD(_ context.Context, s *server, cfg *config.Config) (door, error) {
 	c := &cfg.NBD
 	if !c.Socket && c.Listen == "off" {
-		return nil, nil //nolint:nilnil // the door is off
+		return nil, nil // the door is off
 	}
 	d := &nbdDoor{Door: nbd.New(nbd.Options{Volumes: s.store.Volumes, Exclusive: c.Exclusive, Scale: cfg.Scale(), Writers: &s.stack.writers, Log: s.log}), s: s}
 	d.port.Store(&nbdPort{})

@@ -31,7 +31,7 @@ type ninepDoor struct {
 func openNineP(_ context.Context, s *server, cfg *config.Config) (door, error) {
 	c := &cfg.NineP
 	if !c.Socket && c.Listen == "off" {
-		return nil, nil //nolint:nilnil // the door is off
+		return nil, nil // the door is off
 	}
 	served, err := newNineP(s.store.Volumes, groupsOf(s.store.Users), cfg, s.log)
 	if err != nil {

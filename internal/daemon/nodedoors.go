@@ -157,7 +157,7 @@ func (s *server) newLeases() {
 // openCatalog opens the endpoint at which other nodes obtain their leases to serve clients.
 func openCatalog(_ context.Context, s *server, _ *config.Config) (door, error) {
 	if s.leases == nil {
-		return nil, nil //nolint:nilnil // the door is off
+		return nil, nil // the door is off
 	}
 	return webDoor{s.leases.Serve(s.gates.Add(gateway.Gate, forward.NewForwardedGate(&net.TCPAddr{})), s.log)}, nil
 }

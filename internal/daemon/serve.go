@@ -312,7 +312,7 @@ func (s *server) writes() bool {
 func (s *server) openAudit() (*audit.Log, error) {
 	c := &s.cfg.Users
 	if c.Audit == "off" {
-		return nil, nil //nolint:nilnil // a nil log discards events
+		return nil, nil // a nil log discards events
 	}
 	if u := s.stack.uplink; u != nil {
 		return audit.Forwarding(audit.Options{Clock: s.store.Clock}, u.Audit), nil

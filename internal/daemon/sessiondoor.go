@@ -62,7 +62,7 @@ type sessionDoor struct {
 func openSessionDoor(_ context.Context, s *server, _ *config.Config) (door, error) {
 	srv := s.store.Sessions.Load()
 	if srv == nil {
-		return nil, nil //nolint:nilnil // a read-only follower has no sessions
+		return nil, nil // a read-only follower has no sessions
 	}
 	srv.Begin()
 	return &sessionDoor{s, srv}, nil
@@ -181,7 +181,7 @@ func (s *server) refuseConnected(ctx context.Context, volume string) error {
 	srv := s.store.Sessions.Load()
 	v, err := s.store.Volumes.Get(volume)
 	if srv == nil || err != nil || v.Local.Migrating() {
-		return nil //nolint:nilerr // its clients are in another group, if there is such a volume
+		return nil // its clients are in another group, if there is such a volume
 	}
 	if list := slices.DeleteFunc(srv.MoveCandidates(ctx, v.ID), func(u session.MoveCandidate) bool { return u.IsNode }); len(list) > 0 {
 		c := &list[0]

@@ -247,7 +247,7 @@ func (c web) uploadInParts(nodes ...*machine) {
 		}
 		c.want("200", m, fmt.Sprintf("/shop/parts?partNumber=%d&uploadId=%s", i+1, id), "-T", file)
 		whole = append(whole, data...)
-		list += fmt.Sprintf("<Part><PartNumber>%d</PartNumber><ETag>%x</ETag></Part>", i+1, md5.Sum(data)) //nolint:gosec // S3's entity tag
+		list += fmt.Sprintf("<Part><PartNumber>%d</PartNumber><ETag>%x</ETag></Part>", i+1, md5.Sum(data)) // S3's entity tag
 	}
 	c.want("200", nodes[1], "/shop/parts?uploadId="+id, "--data-binary", list+"</CompleteMultipartUpload>")
 	if got := c.want("200", nodes[0], "/shop/parts"); got != string(whole) {

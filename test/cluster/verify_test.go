@@ -51,7 +51,7 @@ func TestVerifyAtEveryNode(t *testing.T) {
 	for _, m := range all {
 		err := filepath.Walk(m.data, func(name string, info os.FileInfo, err error) error {
 			if err != nil || info.Size() < 256<<10 || !strings.Contains(name, "/seg/") {
-				return nil //nolint:nilerr // the server removes files meanwhile
+				return nil // the server removes files meanwhile
 			}
 			f, err := os.OpenFile(name, os.O_WRONLY, 0)
 			if err != nil {

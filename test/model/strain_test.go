@@ -85,7 +85,7 @@ func slowNode(w *world, s step) error {
 	w.await("the status names "+slow.name, func() error {
 		p, data := fmt.Sprint(inboxDir, "/", len(files)), w.freshContent()
 		if err = store(w, s.door, p, data); err != nil {
-			return nil //nolint:nilerr // it ends the step
+			return nil // it ends the step
 		}
 		files[p] = data
 		status, err := get[api.Status](w, "/v1/status", api.Empty{})

@@ -27,7 +27,7 @@ type fields map[string]json.RawMessage
 
 func (f fields) set(name string, list []string) {
 	f.remove(name)
-	f[name], _ = json.Marshal(list) //nolint:errchkjson // strings can always be encoded
+	f[name], _ = json.Marshal(list) // strings can always be encoded
 }
 
 func (f fields) remove(name string) {

@@ -120,7 +120,7 @@ func folderPolicy(bucket, prefix string, write bool) []byte {
 			},
 			allow{Effect: "Allow", Action: []string{"s3:DeleteObject", "s3:DeleteObjectTagging"}, Resource: arn + "/" + prefix + "?*"})
 	}
-	text, _ := json.Marshal(struct { //nolint:errchkjson // strings can always be encoded
+	text, _ := json.Marshal(struct { // strings can always be encoded
 		Version   string
 		Statement []allow
 	}{policyVersion, statements})

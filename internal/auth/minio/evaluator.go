@@ -38,7 +38,7 @@ func (m *evaluator) add(s *statement) {
 	} else if scope.NotResource = m.patterns(s.NotResource, !s.denies()); len(scope.NotResource) == 0 {
 		scope.Resource = []string{"*"}
 	}
-	text, _ := json.Marshal(document{Version: "2012-10-17", Statement: []statement{scope}}) //nolint:errchkjson // strings can always be encoded
+	text, _ := json.Marshal(document{Version: "2012-10-17", Statement: []statement{scope}}) // strings can always be encoded
 	if who, err := identityWith(text); err == nil {                                         // else it has no resource of S3
 		m.rules = append(m.rules, rule{s, who})
 	}

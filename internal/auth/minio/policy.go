@@ -77,7 +77,7 @@ func translate(text []byte) ([]byte, iam.Remarks) {
 	if len(t.out) == 0 { // a policy needs a statement
 		t.out = []statement{{Effect: allow, Action: []string{"strake:Nothing"}, Resource: []string{"*"}}}
 	}
-	out, _ := json.Marshal(document{Version: "2012-10-17", Statement: t.out}) //nolint:errchkjson // strings can always be encoded
+	out, _ := json.Marshal(document{Version: "2012-10-17", Statement: t.out}) // strings can always be encoded
 	return out, iam.Remarks{Notes: append(sortedSet(t.notes), userPolicyChanges(in.Statement, out)...)}
 }
 

@@ -20,7 +20,7 @@ func HasTLS(id *api.ServerIdentity) bool { return id.Authority != "" || len(id.N
 func ClientTLS(id *api.ServerIdentity, more []byte, host string) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS12, ServerName: serverName(id, host), NextProtos: []string{"http/1.1"},
-		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection takes its place, since the address may change
+		InsecureSkipVerify: true, // VerifyConnection takes its place, since the address may change
 		VerifyConnection:   func(s tls.ConnectionState) error { return verify(id, more, s.PeerCertificates) },
 	}
 }

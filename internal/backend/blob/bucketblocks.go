@@ -48,8 +48,8 @@ type bucketBlockCache struct {
 // bucketBlockKey returns a block's cache key. It has too many zeros and repeats to collide with a chunk hash.
 func bucketBlockKey(id fsapi.SegmentID, block int64) cache.Key {
 	var k cache.Key
-	k.Chunk[0] = id[len(id)-1] + byte(block)                                                     //nolint:gosec // it only spreads blocks over the cache's shards
-	binary.LittleEndian.PutUint64(k.Chunk[8:], binary.LittleEndian.Uint64(id[8:])+uint64(block)) //nolint:gosec // not negative
+	k.Chunk[0] = id[len(id)-1] + byte(block)                                                     // it only spreads blocks over the cache's shards
+	binary.LittleEndian.PutUint64(k.Chunk[8:], binary.LittleEndian.Uint64(id[8:])+uint64(block)) // not negative
 	copy(k.Chunk[16:], id[:])
 	return k
 }

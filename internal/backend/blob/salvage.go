@@ -103,7 +103,7 @@ func (r *SegmentReader) addFrameAt(at, size int64, b []byte) int64 {
 		return 1
 	}
 	r.head.Volume = h.Volume
-	r.dir = append(r.dir, DirEntry{Chunk: h.Chunk, Offset: uint32(at), Length: uint32(h.Size()), Len: h.Len, Volume: h.Volume}) //nolint:gosec // at is less than segment.MaxSize
+	r.dir = append(r.dir, DirEntry{Chunk: h.Chunk, Offset: uint32(at), Length: uint32(h.Size()), Len: h.Len, Volume: h.Volume}) // at is less than segment.MaxSize
 	return int64(h.Size())
 }
 

@@ -271,7 +271,7 @@ type frameBuffers struct {
 
 // resizeBuffer returns n bytes of undefined content, reusing b if it is large enough.
 func resizeBuffer(b []byte, n uint32) []byte {
-	if uint32(cap(b)) >= n { //nolint:gosec // at most frame.MaxSize
+	if uint32(cap(b)) >= n { // at most frame.MaxSize
 		return b[:n]
 	}
 	return make([]byte, n)

@@ -33,7 +33,7 @@ func (b *Batch) stageLastSegment() error {
 		Tier: spec.Tier, Desired: spec.Replicas, Min: spec.Replicas, BytesPerDrive: stagingReserve * s.o.SegmentBytes, PreferNode: s.o.Node,
 	})
 	if err != nil || !s.meetsWriteQuorum(spec, drives) {
-		return nil //nolint:nilerr // the bucket takes it
+		return nil // the bucket takes it
 	}
 	w := &segWriter{b: b, want: b.class.Copies, target: copyTarget{spec: spec, drives: drives}, limit: old.limit}
 	if w.id, err = s.ids.next(false); err != nil {

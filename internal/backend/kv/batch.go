@@ -60,7 +60,7 @@ func DecodeCommit(src []byte) (c Commit, rest []byte, err error) {
 		return c, src, err
 	}
 	r := ReadOps(ops)
-	for r.Next() { //nolint:revive // it is the check that all of them read
+	for r.Next() { // it is the check that all of them read
 	}
 	if r.Err() != nil {
 		return c, src, r.Err()

@@ -261,7 +261,7 @@ func surveyPage(r kv.Reader, from, to []byte, limit int) (found []Region, next [
 		}
 		e, damage := decodeExtent(k, v)
 		if damage != nil {
-			return true, nil //nolint:nilerr // fsck reports it
+			return true, nil // fsck reports it
 		}
 		ino := keyIno(k)
 		if isPartial(&e) || isSmall(&e) && ino == smallIno && e.Off == smallEnd {

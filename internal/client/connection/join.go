@@ -133,7 +133,7 @@ func fetchIdentity(ctx context.Context, at string) (*api.ServerIdentity, error) 
 	if err != nil {
 		return nil, wrongServerError{"it has no HTTPS: run 'strake network open' there"}
 	}
-	anyone := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: e.host, InsecureSkipVerify: true} //nolint:gosec // the code verifies the answer
+	anyone := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: e.host, InsecureSkipVerify: true} // the code verifies the answer
 	open := func(context.Context, string, string) (net.Conn, error) { return e.open(ctx, anyone) }
 	req, err := http.NewRequestWithContext(ctx, apiv1.ServerIdentity.Method, at+apiv1.ServerIdentity.Path, nil)
 	if err != nil {

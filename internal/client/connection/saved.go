@@ -63,7 +63,7 @@ func (f File) Load() (*Saved, error) {
 
 // Save replaces the file atomically and durably, with mode 0600. Several processes may call it at once.
 func (f File) Save(s *Saved) error {
-	b, err := json.MarshalIndent(s, "", "  ") //nolint:gosec // the secret is what the file is for
+	b, err := json.MarshalIndent(s, "", "  ") // the secret is what the file is for
 	if err == nil {
 		err = replace(string(f), append(b, '\n'))
 	}
@@ -81,9 +81,9 @@ func (f File) Update(deviceID string, change func(*Saved)) error {
 	if s.Device.ID != deviceID {
 		return fsapi.Errorf(fsapi.NotExist, "this computer was connected anew meanwhile")
 	}
-	before, _ := json.Marshal(s) //nolint:gosec // only compared; on an error Save fails, too
+	before, _ := json.Marshal(s) // only compared; on an error Save fails, too
 	change(s)
-	if after, err := json.Marshal(s); err == nil && bytes.Equal(before, after) { //nolint:gosec // as above
+	if after, err := json.Marshal(s); err == nil && bytes.Equal(before, after) {
 		return nil
 	}
 	return f.Save(s)

@@ -34,7 +34,7 @@ const resumeTimeout = 25 * time.Second
 func (m *remoteMount) takeParked(ctx context.Context, session remote.Options) (localmount.Parked, error) {
 	there, _ := mountinfo.At(mountinfo.Table("self"), m.rec.Dir)
 	if !there.Strake() || m.o.BeforeMount != nil {
-		return nil, nil //nolint:nilnil // see the function comment
+		return nil, nil
 	}
 	parked, err := localmount.FindParked(there.Dev, m.log)
 	if m.o.Replace && err != nil && listens(m.rec.Socket) {

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/md5" //nolint:gosec // S3 asks for Content-MD5
+	"crypto/md5" // S3 asks for Content-MD5
 	"crypto/rand"
 	"crypto/sha256"
 	"crypto/tls"
@@ -220,7 +220,7 @@ func (e *endpoint) request(ctx context.Context, c call, by route) (*http.Request
 	req.ContentLength = c.size
 	maps.Copy(req.Header, c.header)
 	if len(c.document) > 0 {
-		sum := md5.Sum(c.document) //nolint:gosec // as above
+		sum := md5.Sum(c.document)
 		req.Header.Set("Content-Md5", base64.StdEncoding.EncodeToString(sum[:]))
 	}
 	req.Header.Set("X-Amz-Content-Sha256", payload)

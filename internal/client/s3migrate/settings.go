@@ -247,8 +247,8 @@ func denials(policy []byte) []byte {
 	if len(list) == 0 {
 		return nil
 	}
-	doc.Statement, _ = json.Marshal(list) //nolint:errchkjson // they were parsed above
-	text, _ := json.Marshal(doc)          //nolint:errchkjson // as above
+	doc.Statement, _ = json.Marshal(list) // they were parsed above
+	text, _ := json.Marshal(doc)
 	return text
 }
 

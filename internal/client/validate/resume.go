@@ -15,7 +15,7 @@ import (
 // work directory that has content but no journal, since those files may be the user's.
 func (r *run) openPrevious() (previous *os.File, err error) {
 	if _, err := os.Lstat(r.dir); errors.Is(err, os.ErrNotExist) {
-		return nil, nil //nolint:nilnil // no earlier run
+		return nil, nil // no earlier run
 	}
 	f, err := os.OpenFile(r.journalPath(), os.O_RDWR, 0)
 	if errors.Is(err, os.ErrNotExist) {

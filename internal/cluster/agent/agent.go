@@ -127,7 +127,7 @@ func New(cfg config.Config, log *slog.Logger, p *Part) (*Agent, error) {
 	}
 	switch {
 	case errors.Is(err, fsapi.NotExist) && cfg.Group == 0:
-		return nil, nil //nolint:nilnil // see the function comment
+		return nil, nil
 	case errors.Is(err, fsapi.NotExist):
 		return nil, fsapi.Errorf(fsapi.Busy, "this node joins group %d when it gets the cluster map, for which all nodes must be upgraded", cfg.Group)
 	case err != nil:

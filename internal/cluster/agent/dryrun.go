@@ -59,7 +59,7 @@ func tryKeys(ctx context.Context, l *Agent) error {
 	}
 	data, _ := osfs.ReadFile(l.FS, l.Dir.Keyring())
 	if _, err := keyring.Generation(data); err != nil {
-		return nil //nolint:nilerr // a new leader takes the keyring from the log
+		return nil // a new leader takes the keyring from the log
 	}
 	limited, cancel := context.WithTimeout(ctx, keyTrialTimeout)
 	defer cancel()

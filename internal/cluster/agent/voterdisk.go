@@ -45,7 +45,7 @@ func (v *replica) open(ctx context.Context) (*raft.Node, error) {
 		}
 		select {
 		case <-ctx.Done():
-			return nil, nil //nolint:nilnil // see the function comment
+			return nil, nil
 		case <-again:
 		}
 	}

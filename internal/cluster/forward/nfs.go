@@ -143,7 +143,7 @@ func (x *Proxy) routeNFS(ctx context.Context, b *binding, c net.Conn, waitForHos
 	}
 	if g == nil {
 		if x.passNFS(b, c) {
-			return nil, nil //nolint:nilnil // nothing is left to do
+			return nil, nil // nothing is left to do
 		}
 		if g, err = x.dialDoor(ctx, v); err != nil {
 			return nil, err

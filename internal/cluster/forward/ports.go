@@ -34,7 +34,7 @@ func bind(door string, c *config.Config) (net.Listener, error) {
 	where, advice := c.ListenOf(door), "give another address, or off"
 	switch where {
 	case "":
-		return nil, nil //nolint:nilnil // nil is no port
+		return nil, nil // nil is no port
 	case "auto":
 		if l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", UsualPort(door))); err == nil {
 			return l, nil

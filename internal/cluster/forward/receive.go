@@ -79,7 +79,7 @@ func restrict(from member.Caller, trusted bool, v *member.ForwardedClient) error
 func (r *Receiver) addedTLS(v *member.ForwardedClient) (*tls.Config, error) {
 	want := config.Security(v.Security)
 	if have, _ := r.Config.Now().SecurityOf(v.Door); have >= want {
-		return nil, nil //nolint:nilnil // the door's own is enough
+		return nil, nil // the door's own is enough
 	}
 	if v.UsesStoreCA && isHTTP(v.Door) {
 		return r.OwnTLS()

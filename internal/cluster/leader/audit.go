@@ -48,7 +48,7 @@ func (a AuditLog) Run(ctx context.Context) error {
 			}
 		}
 		if clock.Sleep(ctx, clock.Aligned(clock.Real), auditRetry) != nil {
-			return nil //nolint:nilerr // the term is over
+			return nil // the term is over
 		}
 	}
 }

@@ -91,7 +91,7 @@ var _ clock.Clock = (*Clock)(nil)
 
 // NewClock guards the machine's clock c.
 func NewClock(c clock.Clock) *Clock {
-	start := time.Now() //nolint:forbidigo // its monotonic reading
+	start := time.Now() // its monotonic reading
 	return &Clock{Clock: c, elapsed: func() time.Duration { return time.Since(start) }, good: c.Now()}
 }
 

@@ -330,7 +330,7 @@ func (v *voterSync) reincarnate(ctx context.Context, m *member.Member, now raft.
 	// minIncarnationAge does not apply to a node without any Raft state: ensureKeys would otherwise give it an
 	// empty log under its old ID.
 	if err != nil || !forgot && !damaged {
-		return nil //nolint:nilerr // an unreachable node is reported elsewhere
+		return nil // an unreachable node is reported elsewhere
 	}
 	if err := v.ns.Table.NewIncarnation(ctx, m.NodeID, max(m.Incarnation, status.Incarnation)); err != nil {
 		return err

@@ -47,7 +47,7 @@ func (c workerPool) Send(ctx context.Context, node string, e *blob.Task) (blob.T
 	for _, part := range slices.Concat(e.From.Parts, e.To.Parts) {
 		m, err := c.ns.Table.ByName(part.Node)
 		if err != nil {
-			return blob.TaskReport{Failure: err.Error()}, nil //nolint:nilerr // the node that was to run it is not to blame
+			return blob.TaskReport{Failure: err.Error()}, nil // the node that was to run it is not to blame
 		}
 		q.Nodes[part.Node] = peer.TaskNode{Number: m.NodeID, Address: m.Address, Key: m.KeyFingerprint}
 	}

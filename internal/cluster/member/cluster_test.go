@@ -297,12 +297,12 @@ func TestStrangers(t *testing.T) {
 	if _, err := call(ctx, m.Identity, h.address, "members", 0); fsapi.KindOf(err) != fsapi.NoDevice {
 		t.Errorf("a node that looks for its own cluster: %v", err)
 	}
-	c, err := tls.Dial("tcp", h.address, &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12}) //nolint:gosec // nothing is sent
+	c, err := tls.Dial("tcp", h.address, &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12}) // nothing is sent
 	if err == nil {
 		c.Close()
 		t.Error("the home speaks TLS 1.2")
 	}
-	conf := &tls.Config{InsecureSkipVerify: true} //nolint:gosec // it is this test's
+	conf := &tls.Config{InsecureSkipVerify: true} // it is this test's
 	cl, _, _, err := dialService(ctx, h.address, conf, hello{Service: joinService}, h.clock)
 	must(t, err)
 	defer cl.Close()

@@ -27,7 +27,7 @@ func TestGatheringClient(t *testing.T) {
 	near, far := net.Pipe()
 	defer func() { _ = near.Close() }()
 	raw := &countedConn{Conn: near}
-	client := newGatheringClient(raw, &tls.Config{InsecureSkipVerify: true, DynamicRecordSizingDisabled: true}) //nolint:gosec // a pipe
+	client := newGatheringClient(raw, &tls.Config{InsecureSkipVerify: true, DynamicRecordSizingDisabled: true})
 	server := tls.Server(far, &tls.Config{Certificates: trusted.TLS.Certificates, SessionTicketsDisabled: true})
 	errs := make(chan error)
 	go func() { errs <- server.HandshakeContext(t.Context()) }()

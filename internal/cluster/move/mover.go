@@ -235,7 +235,7 @@ func (mv *Mover) Reserved(group uint32) (names []string) {
 func (mv *Mover) Refuse(name string) error {
 	id, err := mv.o.Volumes.Number(name)
 	if err != nil || mv.get(id) == nil {
-		return nil //nolint:nilerr // the caller's own lookup reports it
+		return nil // the caller's own lookup reports it
 	}
 	return fsapi.Errorf(fsapi.Busy, "volume %s is moving to another group: wait, or end that with %s",
 		name, shell.Inline("strake volume move %s --cancel", name))

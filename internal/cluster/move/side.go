@@ -51,7 +51,7 @@ func (p side) replica(ctx context.Context) (*api.VolumeReplica, error) {
 	if i := slices.IndexFunc(list.Replicas, func(r api.VolumeReplica) bool { return r.Volume == p.volume }); i >= 0 {
 		return &list.Replicas[i], nil
 	}
-	return nil, nil //nolint:nilnil // not a replica
+	return nil, nil // not a replica
 }
 
 // delete deletes the volume with everything in it.

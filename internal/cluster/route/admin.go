@@ -198,7 +198,7 @@ func (t *Table) Show(ctx context.Context, rt *Route) (api.Volume, error) {
 	rec := rt.Record()
 	v, err := callGroup(ctx, t.group(rec.Group), queryTimeout, apiv1.ShowVolume, api.Named{Name: rec.There})
 	if err != nil {
-		return rec.placeholder(err), nil //nolint:nilerr // the answer carries the error
+		return rec.placeholder(err), nil // the answer carries the error
 	}
 	return rec.localize(v), nil
 }

@@ -46,7 +46,7 @@ func (c *Config) RecallEngine() error {
 	path := filepath.Join(c.Data.Dir, KeptEngineFile)
 	s := ditto.JSON(ditto.Disk{FS: osfs.OS{}}, path).Load()
 	if _, err := os.Stat(s.Source); err != nil && !errors.Is(s.Err, fsapi.Corrupt) {
-		return nil //nolint:nilerr // opening the data directory says what is wrong with it
+		return nil // opening the data directory says what is wrong with it
 	}
 	var e KeptEngine
 	b, err := s.Data, s.Err

@@ -38,5 +38,5 @@ func bytesOf(blocks uint64, unit int64) int64 {
 	if unit <= 0 {
 		return 0
 	}
-	return int64(min(blocks, uint64(math.MaxInt64/unit))) * unit //nolint:gosec // bounded
+	return int64(min(blocks, uint64(math.MaxInt64/unit))) * unit
 }

@@ -275,7 +275,7 @@ func (w *writer) setExpected(ctx context.Context, req *content.WriteContentReque
 	}
 	w.Expected = req.Expected
 	if _, _, err := w.s.find(ctx, d); err != nil {
-		return nil //nolint:nilerr // the blob is missing, or the write will hit the same error
+		return nil // the blob is missing, or the write will hit the same error
 	}
 	return w.discardDuplicate(ctx, d)
 }

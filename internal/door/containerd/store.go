@@ -119,7 +119,7 @@ func (s *store) list(ctx context.Context, f filter, fn func(blobInfo) error) err
 		err := eachEntry(ctx, fs, s.blobDir(algorithm), blobAttr, func(e fsapi.Dirent, v []byte) error {
 			d, err := parseDigest(algorithm + ":" + e.Name)
 			if err != nil || e.Type != fsapi.TypeRegular {
-				return nil //nolint:nilerr // not a blob
+				return nil // not a blob
 			}
 			if i := newBlobInfo(d, e.Attr, v); f.match(i.field) {
 				return fn(i)

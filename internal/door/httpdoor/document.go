@@ -155,7 +155,7 @@ func checkXML(b []byte, maxNodes int) error {
 		}
 		t, err := d.RawToken()
 		if err != nil {
-			return nil //nolint:nilerr // io.EOF, or a syntax error that parse will report
+			return nil // io.EOF, or a syntax error that parse will report
 		}
 		switch t := t.(type) {
 		case xml.StartElement:

@@ -42,7 +42,7 @@ func (p parkedFUSE) Resume(o Options) (Server, error) {
 func recoverMounts(ctx context.Context, resumed []Server) {
 	servers := make([]*fuse.Server, len(resumed))
 	for i, s := range resumed {
-		servers[i] = s.(*registered).Server.(*fuse.Server) //nolint:forcetypeassert // Resume has made it
+		servers[i] = s.(*registered).Server.(*fuse.Server) // Resume has made it
 	}
 	fuse.Recover(ctx, servers...)
 }

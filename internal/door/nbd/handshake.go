@@ -51,7 +51,7 @@ func (c *conn) negotiate() (*openDevice, error) {
 	for {
 		dev, err := c.option()
 		if errors.Is(err, errAbort) {
-			return nil, nil //nolint:nilnil // the client aborted
+			return nil, nil // the client aborted
 		}
 		if err != nil || dev != nil {
 			return dev, err
@@ -148,7 +148,7 @@ func (c *conn) startTLS(data []byte) (*openDevice, error) {
 	}
 	c.net, c.in, c.tls = t, bufio.NewReaderSize(t, 64<<10), true
 	c.structured, c.hasContext = false, false
-	return nil, nil //nolint:nilnil // there is no device yet
+	return nil, nil // there is no device yet
 }
 
 // opaqueError hides the wrapped error from errors.Is and errors.As. Network errors are normally not logged, but

@@ -179,7 +179,7 @@ func (p *fidRef) mayOpenExisting(ctx context.Context, name string, flags vfs.Ope
 	}
 	a, err := p.FS.Lookup(ctx, fsapi.Root, p.ino, name)
 	if err != nil || a.Nlink < 2 {
-		return nil //nolint:nilerr // Create reports the error, if it matters
+		return nil // Create reports the error, if it matters
 	}
 	file := *p
 	file.ino = a.Ino

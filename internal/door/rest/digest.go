@@ -2,7 +2,7 @@ package rest
 
 import (
 	"bytes"
-	"crypto/md5" //nolint:gosec // finds accidents, and is what Content-MD5 has
+	"crypto/md5" // finds accidents, and is what Content-MD5 has
 	"crypto/sha256"
 	"crypto/sha512"
 	"encoding/base64"

@@ -206,7 +206,7 @@ func (s *search) next(ctx context.Context) (*fsapi.Dirent, error) {
 			return e, nil
 		}
 	}
-	return nil, nil //nolint:nilnil // the end
+	return nil, nil
 }
 
 func (s *search) readBatch(ctx context.Context, at *dirCursor) error {

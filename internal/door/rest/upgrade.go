@@ -41,7 +41,7 @@ func Upgrade(route apiv1.Route, role Role, protocol string, fn func(ctx context.
 			const response = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n%s\r\n"
 			if _, err := fmt.Fprintf(conn, response, protocol, extraHeaders); err != nil {
 				_ = conn.Close()
-				return nil //nolint:nilerr // the client has disconnected
+				return nil // the client has disconnected
 			}
 			return fn(r.Context(), &hijackedConn{conn, buf.Reader})
 		})

@@ -2,7 +2,7 @@ package rest
 
 import (
 	"context"
-	"crypto/md5" //nolint:gosec // what Content-MD5 has
+	"crypto/md5" // what Content-MD5 has
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"

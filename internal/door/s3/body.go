@@ -2,7 +2,7 @@ package s3
 
 import (
 	"bytes"
-	"crypto/md5" //nolint:gosec // an entity tag is one (RFC 1321)
+	"crypto/md5" // an entity tag is one (RFC 1321)
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/hex"
@@ -49,7 +49,7 @@ func (q *request) newBody() (*requestBody, error) {
 		return nil, apiErrorf("MissingContentLength", "You must provide the Content-Length HTTP header.")
 	}
 	b := &requestBody{in: q.r.Body, header: q.r.Header, size: q.r.ContentLength, conn: http.NewResponseController(q.w)}
-	b.md5 = md5.New() //nolint:gosec // as above
+	b.md5 = md5.New()
 	if q.received != nil {
 		b.in, b.size = bytes.NewReader(q.received), int64(len(q.received)) // its signature and trailer have been verified
 	} else if err := b.applySignature(q.sig); err != nil {

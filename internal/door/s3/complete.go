@@ -1,7 +1,7 @@
 package s3
 
 import (
-	"crypto/md5" //nolint:gosec // entity tags are made of it
+	"crypto/md5" // entity tags are made of it
 	"encoding/base64"
 	"encoding/hex"
 	"encoding/xml"
@@ -124,7 +124,7 @@ func (q *request) replyIfCompleted(parts []completedPart, missing error) error {
 	if code := toAPIError(missing).Code; code != "NoSuchUpload" && code != "InvalidPart" || len(parts) == 0 {
 		return missing
 	}
-	etagHash := md5.New() //nolint:gosec // as above
+	etagHash := md5.New()
 	for _, p := range parts {
 		raw, err := hex.DecodeString(strings.Trim(p.ETag, `"`))
 		if err != nil {
@@ -264,7 +264,7 @@ func (u *upload) verifyChecksums(h http.Header, chosen []keyspace.Part) error {
 
 // combineRecords sets the ETag, checksum and part list of rec from the parts.
 func combineRecords(rec *record, u *upload, parts []keyspace.Part) (err error) {
-	etagHash := md5.New() //nolint:gosec // as above
+	etagHash := md5.New()
 	for i, p := range parts {
 		raw, err := hex.DecodeString(p.Record.ETag)
 		if err != nil {
@@ -356,7 +356,7 @@ func (q *request) concatParts(f vfs.File, header []byte, parts []keyspace.Part) 
 
 // hashRange reads a range of the source, sets the ETag and checksum of rec, and copies the plaintext to also.
 func (s *copySource) hashRange(q *request, part byteRange, kind checksum.Algorithm, rec *record, also io.Writer) error {
-	tag := md5.New() //nolint:gosec // as above
+	tag := md5.New()
 	to := io.MultiWriter(tag, also)
 	var sum hash.Hash
 	if kind != "" {

@@ -2,7 +2,7 @@ package s3
 
 import (
 	"bytes"
-	"crypto/md5" //nolint:gosec // entity tags are made of it
+	"crypto/md5" // entity tags are made of it
 	"encoding/base64"
 	"encoding/hex"
 	"errors"
@@ -51,7 +51,7 @@ func newImportedContent(r *http.Request, want *s3import.Change) (*importedConten
 		if c.upload.FullObject && !c.upload.Algorithm.Linear() {
 			return nil, apiErrorf("InvalidRequest", "The FULL_OBJECT checksum type cannot be used with the %s checksum algorithm.", kind)
 		}
-		c.md5, c.sum = md5.New(), c.upload.Algorithm.New() //nolint:gosec // as above
+		c.md5, c.sum = md5.New(), c.upload.Algorithm.New()
 		return c, nil
 	}
 	if kind != "" {

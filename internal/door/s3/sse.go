@@ -2,7 +2,7 @@ package s3
 
 import (
 	"cmp"
-	"crypto/md5" //nolint:gosec // the protocol checks keys with it
+	"crypto/md5" // the protocol checks keys with it
 	"encoding/base64"
 	"encoding/xml"
 	"maps"
@@ -74,7 +74,7 @@ func readCustomerKey(r *http.Request, algorithm, key, digest string) (customerKe
 
 // digest returns the Base64 MD5 that identifies the key in responses.
 func (k customerKey) digest() string {
-	sum := md5.Sum(k) //nolint:gosec // as above
+	sum := md5.Sum(k)
 	return base64.StdEncoding.EncodeToString(sum[:])
 }
 

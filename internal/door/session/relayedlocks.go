@@ -53,7 +53,7 @@ func (s *session) recordRelayedLock(head []byte) error {
 	}
 	f, err := s.file(q.Handle)
 	if err != nil || q.Lock.Type == vfs.LockNone || !IsRelayedLock(s.localOwner(q.Lock.Owner)) {
-		return nil //nolint:nilerr // the call reports it
+		return nil // the call reports it
 	}
 	s.relaying.Lock()
 	defer s.relaying.Unlock()
@@ -107,7 +107,7 @@ func (srv *Server) bury(r *record, unknown bool) error {
 	vol, err := srv.findVolume(r.Volume, r.VolumeID)
 	k, ok := vol.Local.(lockKeeper)
 	if err != nil || !ok || vol.Local.Migrating() {
-		return nil //nolint:nilerr // the volume is gone, or its locks have moved with it
+		return nil // the volume is gone, or its locks have moved with it
 	}
 	id := newID()
 	if err := srv.saveRecord(srv.ctx, id, &record{Volume: r.Volume, VolumeID: r.VolumeID, Host: r.Host, Relayed: r.Relayed, Tombstone: true}); err != nil {

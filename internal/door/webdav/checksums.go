@@ -2,8 +2,8 @@ package webdav
 
 import (
 	"bufio"
-	"crypto/md5"  //nolint:gosec // what clients compare, not a signature
-	"crypto/sha1" //nolint:gosec // as above
+	"crypto/md5" // what clients compare, not a signature
+	"crypto/sha1"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -34,7 +34,7 @@ type digest struct {
 }
 
 func newDigest(claimed string) *digest {
-	return &digest{sha1: sha1.New(), md5: md5.New(), claimed: claimed} //nolint:gosec // see the imports
+	return &digest{sha1: sha1.New(), md5: md5.New(), claimed: claimed}
 }
 
 // Write implements io.Writer.

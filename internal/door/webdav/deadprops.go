@@ -55,7 +55,7 @@ func getDeadProp(ctx context.Context, p *resource, n name) (*element, error) {
 	attr := xattrName(n)
 	v, err := p.fs.Getxattr(ctx, cred, p.attr.Ino, attr)
 	if errors.Is(err, fsapi.NoAttr) || errors.Is(err, fsapi.NotSupported) {
-		return nil, nil //nolint:nilnil // an unset property is not an error
+		return nil, nil // an unset property is not an error
 	}
 	if err != nil {
 		return nil, err

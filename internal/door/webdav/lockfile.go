@@ -79,7 +79,7 @@ func (t *lockTable) lockCurrentFile(ctx context.Context, l *lock, old *fileLock,
 	}
 	a, err := vfs.Walk(ctx, fs, cred, l.key.path, false)
 	if errors.Is(err, fsapi.NotExist) || errors.Is(err, fsapi.NotDir) || err == nil && a.Type != fsapi.TypeRegular {
-		return nil, nil //nolint:nilnil // there is nothing to lock
+		return nil, nil // there is nothing to lock
 	}
 	if err != nil {
 		return nil, err

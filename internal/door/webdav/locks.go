@@ -288,7 +288,7 @@ func (t *lockTable) refresh(ctx context.Context, k key, token, who string, timeo
 		}
 	}
 	t.mu.Unlock()
-	return nil, nil //nolint:nilnil // no such lock
+	return nil, nil // no such lock
 }
 
 // list describes the locks for 'strake lock list'.

@@ -205,7 +205,7 @@ func (t *transfer) checkAllLocks() error {
 	// rename needs no write permission on the old file, so failing to open it is not an error.
 	f, err := t.dst.fs.OpenToLock(t.ctx, cred, t.dst.attr.Ino)
 	if err != nil {
-		return nil //nolint:nilerr // the rename checks permissions
+		return nil // the rename checks permissions
 	}
 	defer release(f)
 	return t.d.locks.checkForeignLocks(t.ctx, t.dst.key(), f)

@@ -95,7 +95,7 @@ func (q *request) body() (*element, error) {
 		return nil, httpdoor.BodyError(err)
 	}
 	if len(bytes.TrimSpace(b)) == 0 {
-		return nil, nil //nolint:nilnil // an empty body is not an error
+		return nil, nil // an empty body is not an error
 	}
 	var e *element
 	err = httpdoor.ParseXML(q.ctx, b, maxNodes, func() (err error) {

@@ -233,7 +233,7 @@ func (h *Buckets) expired(ctx context.Context, volume string, now age.Reading) (
 		stamp, _, _ := strings.Cut(rest, "-")
 		ms, err := strconv.ParseInt(stamp, 10, 64)
 		if err != nil {
-			return false, nil //nolint:nilerr // a user has named it so
+			return false, nil // a user has named it so
 		}
 		all, err := client.Invoke(ctx, h.self, apiv1.ListSchedules, api.Empty{})
 		i := slices.IndexFunc(all.Schedules, func(s api.Schedule) bool { return s.Volume == volume })

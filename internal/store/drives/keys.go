@@ -44,7 +44,7 @@ func SealKeys(storeKey []byte, keys api.BucketKeys) string {
 
 // sealKeys is SealKeys with a salt, which must never be used for other keys.
 func sealKeys(storeKey, salt []byte, keys api.BucketKeys) string {
-	plain, err := json.Marshal(keys) //nolint:gosec // sealed below
+	plain, err := json.Marshal(keys) // sealed below
 	if err != nil {
 		panic(err) // two strings
 	}
@@ -57,7 +57,7 @@ func sealKeys(storeKey, salt []byte, keys api.BucketKeys) string {
 // fsapi.Corrupt, and never taken for none: the drive would be opened with other credentials.
 func OpenKeys(storeKey []byte, rec meta.DriveRecord) (*api.BucketKeys, error) {
 	if rec.Keys == "" {
-		return nil, nil //nolint:nilnil // having none is no error
+		return nil, nil // having none is no error
 	}
 	var keys api.BucketKeys
 	if b := []byte(rec.Keys); len(b) > 1+keysSaltLen && b[0] == keysForm {

@@ -37,8 +37,8 @@ func (k *Kit) FileName() string { return "strake-recovery-kit-" + k.Key.ID() + "
 // Variables of the environment in which the clients of buckets look for keys.
 const (
 	awsKeyEnv    = "AWS_ACCESS_KEY_ID"
-	awsSecretEnv = "AWS_SECRET_ACCESS_KEY" //nolint:gosec // a name
-	awsTokenEnv  = "AWS_SESSION_TOKEN"     //nolint:gosec // a name
+	awsSecretEnv = "AWS_SECRET_ACCESS_KEY"
+	awsTokenEnv  = "AWS_SESSION_TOKEN"
 	azureKeyEnv  = "AZURE_STORAGE_KEY"
 )
 

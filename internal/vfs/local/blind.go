@@ -120,7 +120,7 @@ func (b *batch) storeStaged(puts []*putData, fetch bool) (*fsapi.StoredData, err
 		}
 		put.data, put.staged = data, nil
 	}
-	return nil, nil //nolint:nilnil // as documented
+	return nil, nil
 }
 
 // assume executes vfs.OpAssume. Blind batches do not change what it checks, so it checks a bucket once in a transaction.
@@ -172,7 +172,7 @@ func (x *txOp) removeBlind(dir *meta.Inode, name string, in *meta.Inode) (*meta.
 			return dir, err
 		}
 	}
-	return nil, nil //nolint:nilnil // no result: see vfs.OpAssume
+	return nil, nil // no result: see vfs.OpAssume
 }
 
 // checkBlind checks that the version operation of a blind batch is the one that a lookup would have led to.

@@ -2,7 +2,7 @@ package objectmeta
 
 import (
 	"cmp"
-	"crypto/md5" //nolint:gosec // an ETag keeps no secret
+	"crypto/md5" // an ETag keeps no secret
 	"encoding/hex"
 	"encoding/xml"
 	"fmt"
@@ -175,8 +175,8 @@ func (r *Record) ETagOf(a *fsapi.Attr) string {
 	if a.Skew == 0 { // written by an earlier release, whose ETag must not change
 		content = a.Mtime.UnixNano()
 	}
-	h := md5.Sum(fmt.Appendf(nil, "%d %d %d", a.Ino, a.Size, content)) //nolint:gosec // as above
-	return hex.EncodeToString(h[:]) + "-1"                             // the multipart form, so that no client takes it for an MD5
+	h := md5.Sum(fmt.Appendf(nil, "%d %d %d", a.Ino, a.Size, content))
+	return hex.EncodeToString(h[:]) + "-1" // the multipart form, so that no client takes it for an MD5
 }
 
 const ssecPrefix = "SSE-C/"

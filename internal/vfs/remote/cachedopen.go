@@ -134,7 +134,7 @@ func (co *cachedOpens) withoutData() (list []*cachedOpen) {
 // an ordinary open.
 func openCached(ctx context.Context, fs *FS, c *fsapi.Cred, ino fsapi.Ino, flags vfs.OpenFlags) (*cachedOpen, error) {
 	if !mayOpenLocally(fs, c, ino, flags) {
-		return nil, nil //nolint:nilnil // as the comment says
+		return nil, nil
 	}
 	if isMount(c) && fs.has(message.FeatureListings) {
 		fs.prefetcher.onOpen(c, ino)
@@ -154,7 +154,7 @@ func openCached(ctx context.Context, fs *FS, c *fsapi.Cred, ino fsapi.Ino, flags
 		return true
 	})
 	if !found || !isSmall(&a) {
-		return nil, nil //nolint:nilnil // as above
+		return nil, nil
 	}
 	if data == nil {
 		var err error

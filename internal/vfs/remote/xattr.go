@@ -43,11 +43,11 @@ func (fs *FS) knownXattrs(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino) (x 
 	}
 	startSeq, wantLease := fs.cache.beginFillOf(leasePermissions, ino)
 	if !wantLease {
-		return nil, nil //nolint:nilnil // as the comment says
+		return nil, nil
 	}
 	x = &message.Xattrs{}
 	if err := fs.call(ctx, message.OpXattrs, &message.Inode{Ino: ino, WantPermissionLease: true}, x); fsapi.KindOf(err) == fsapi.NotSupported {
-		return nil, nil //nolint:nilnil // an older server has taken over
+		return nil, nil // an older server has taken over
 	} else if err != nil {
 		return nil, err
 	}

@@ -111,7 +111,7 @@ func (sched *scheduler) countDrives(ctx context.Context) (tiers map[string]tierD
 func (sched *scheduler) driveReturned(ctx context.Context, id fsapi.DriveID, wasOffline bool) error {
 	d, err := sched.o.Drives.Drive(id)
 	if err != nil || d.Info().Kind == bucketKind {
-		return nil //nolint:nilerr // it was removed
+		return nil // it was removed
 	}
 	name := d.Info().Tier
 	t, known := sched.drives.stored.Tiers[name]

@@ -3,7 +3,7 @@ package upkeep
 import (
 	"cmp"
 	"context"
-	"crypto/md5" //nolint:gosec // the checksum that providers list
+	"crypto/md5" // the checksum that providers list
 	"crypto/sha256"
 	"encoding/binary"
 	"io"
@@ -337,7 +337,7 @@ func (s *bucketSample) checksumOn(ctx context.Context, id fsapi.DriveID, p segme
 	if err != nil {
 		return checksum{}, err
 	}
-	sum, buf := md5.New(), make([]byte, min(p.size(), 1<<20)) //nolint:gosec // as imported
+	sum, buf := md5.New(), make([]byte, min(p.size(), 1<<20))
 	for off := int64(0); off < p.size(); off += int64(len(buf)) {
 		buf = buf[:min(int64(len(buf)), p.size()-off)]
 		if n, err := d.ReadAt(drive.Uncached(ctx), p.name(), off, buf); n < len(buf) {

@@ -2,7 +2,7 @@ package upkeep_test
 
 import (
 	"context"
-	"crypto/md5" //nolint:gosec // as a provider does
+	"crypto/md5" // as a provider does
 	"fmt"
 	"maps"
 	"sync"
@@ -45,7 +45,7 @@ func (d *billedDrive) Stat(ctx context.Context, name string) (drive.Blob, error)
 func (d *billedDrive) List(ctx context.Context, prefix, after string, fn func(drive.Blob) error) error {
 	return d.Drive.List(ctx, prefix, after, func(b drive.Blob) error {
 		if d.salt != nil {
-			sum := md5.Sum(append([]byte(*d.salt), d.Bytes(b.Name)...)) //nolint:gosec // as imported
+			sum := md5.Sum(append([]byte(*d.salt), d.Bytes(b.Name)...))
 			b.MD5 = string(sum[:])
 		}
 		return fn(b)

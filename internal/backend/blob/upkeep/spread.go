@@ -60,7 +60,7 @@ func (mg *migrator) findBetterDrive(ctx context.Context, seg *fsapi.Segment, i, 
 	from := c.Drives[n]
 	d, err := mg.o.Drives.Drive(from)
 	if err != nil || mg.o.Drives.State(from) != drive.Online {
-		return 0, nil //nolint:nilerr // left to repair or evacuation
+		return 0, nil // left to repair or evacuation
 	}
 	others := mg.otherDrives(c, n)
 	for k := range seg.Copies {

@@ -153,7 +153,7 @@ func (c *pageCache) accountAndEvict(cf *cacheFile, page, n int64) {
 		}
 	}
 	for c.bytes > c.maxDiskBytes {
-		last := c.fileLRU.Back().Value.(*cacheFile) //nolint:forcetypeassert // it holds nothing else
+		last := c.fileLRU.Back().Value.(*cacheFile) // it holds nothing else
 		if last == cf {
 			break
 		}

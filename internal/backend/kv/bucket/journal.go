@@ -109,7 +109,7 @@ func (s *store) nextUpload(seq kv.Seq) (*conditionalPut, error) {
 		last = put.payload.last.Seq
 	}
 	if last >= seq || len(j.inFlight) >= maxInFlight {
-		return nil, nil //nolint:nilnil // as the comment says
+		return nil, nil
 	}
 	p, ok := s.queue.pop()
 	if !ok {

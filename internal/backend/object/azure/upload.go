@@ -2,7 +2,7 @@ package azure
 
 import (
 	"context"
-	"crypto/md5" //nolint:gosec // detects corruption in transit
+	"crypto/md5" // detects corruption in transit
 	"encoding/base64"
 	"fmt"
 	"io"
@@ -73,7 +73,7 @@ func (u *upload) Abort(context.Context) error { return nil }
 // contentMD5 returns the Content-MD5 of body, which Azure verifies before it stores a blob or a block. It does
 // not move the body's offset.
 func contentMD5(body *io.SectionReader) (blob.TransferValidationTypeMD5, error) {
-	h := md5.New() //nolint:gosec // detects corruption in transit
+	h := md5.New() // detects corruption in transit
 	if _, err := io.Copy(h, io.NewSectionReader(body, 0, body.Size())); err != nil {
 		return nil, fsapi.Errorf(fsapi.Invalid, "read the body: %v", err)
 	}

@@ -70,7 +70,7 @@ func (b *bucket) begin(ctx context.Context, key string, o provider.PutOptions, a
 }
 
 // partNumber converts a part index to S3's part number, which starts at 1.
-func partNumber(n int) *int32 { return aws.Int32(int32(n) + 1) } //nolint:gosec // below 10,000
+func partNumber(n int) *int32 { return aws.Int32(int32(n) + 1) } // below 10,000
 
 // Part implements provider.Upload.
 func (u *upload) Part(ctx context.Context, n int, body *io.SectionReader) error {

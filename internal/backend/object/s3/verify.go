@@ -2,7 +2,7 @@ package s3
 
 import (
 	"bytes"
-	"crypto/md5" //nolint:gosec // S3's ETag
+	"crypto/md5" // S3's ETag
 	"encoding/hex"
 	"encoding/xml"
 	"io"
@@ -84,7 +84,7 @@ func isReceipt(r *http.Response, body *io.SectionReader, sum *string) bool {
 	if sum != nil && r.Header.Get("X-Amz-Checksum-Crc32c") == *sum || hasRequestID(r.Header) && r.ContentLength == 0 {
 		return true
 	}
-	h := md5.New() //nolint:gosec // S3's ETag
+	h := md5.New() // S3's ETag
 	_, err := io.Copy(h, io.NewSectionReader(body, 0, body.Size()))
 	return err == nil && strings.EqualFold(string(version(etag, "")), hex.EncodeToString(h.Sum(nil)))
 }

@@ -263,7 +263,7 @@ func (c *controller) DeleteVolume(ctx context.Context, r *spec.DeleteVolumeReque
 	}
 	i, err := parseID(r.GetVolumeId())
 	if err != nil {
-		return &spec.DeleteVolumeResponse{}, nil //nolint:nilerr // CSI requires OK for a volume that does not exist
+		return &spec.DeleteVolumeResponse{}, nil // CSI requires OK for a volume that does not exist
 	}
 	return runExclusive(ctx, c.runner, "volume "+i.String(), func(ctx context.Context) (*spec.DeleteVolumeResponse, error) {
 		return &spec.DeleteVolumeResponse{}, c.volumes.delete(ctx, i)

@@ -75,7 +75,7 @@ func (c *controller) complete(ctx context.Context, snap *snapshot) error {
 		return background.ready, err
 	})
 	if err != nil {
-		return nil //nolint:nilerr // another call is working on the snapshot
+		return nil // another call is working on the snapshot
 	}
 	select {
 	case r := <-done:
@@ -94,7 +94,7 @@ func (c *controller) DeleteSnapshot(ctx context.Context, r *spec.DeleteSnapshotR
 	}
 	i, err := parseID(r.GetSnapshotId())
 	if err != nil {
-		return &spec.DeleteSnapshotResponse{}, nil //nolint:nilerr // CSI requires OK for a snapshot that does not exist
+		return &spec.DeleteSnapshotResponse{}, nil // CSI requires OK for a snapshot that does not exist
 	}
 	return runExclusive(ctx, c.runner, "snapshot "+i.String(), func(ctx context.Context) (*spec.DeleteSnapshotResponse, error) {
 		return &spec.DeleteSnapshotResponse{}, c.volumes.deleteSnapshot(ctx, i)

@@ -487,7 +487,7 @@ func (it *Iterator) peek(l *dirLevel, n *dirReader) (*dirEntry, error) {
 		}
 	}
 	if len(n.buf) == 0 {
-		return nil, nil //nolint:nilnil // the end
+		return nil, nil
 	}
 	return &n.buf[0], nil
 }

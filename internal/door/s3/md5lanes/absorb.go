@@ -1,7 +1,7 @@
 package md5lanes
 
 import (
-	"crypto/md5" //nolint:gosec // an entity tag is one (RFC 1321)
+	"crypto/md5" // an entity tag is one (RFC 1321)
 	"encoding"
 	"encoding/binary"
 	"hash"

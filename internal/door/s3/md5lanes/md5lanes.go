@@ -10,7 +10,7 @@
 package md5lanes
 
 import (
-	"crypto/md5" //nolint:gosec // an entity tag is one (RFC 1321)
+	"crypto/md5" // an entity tag is one (RFC 1321)
 	"runtime"
 	"slices"
 	"sync"
@@ -61,7 +61,7 @@ type piece struct {
 
 // Open starts a stream. The caller must close it.
 func (h *Hasher) Open() *Stream {
-	s := &Stream{h: h, d: md5.New().(digest)} //nolint:gosec // see the import
+	s := &Stream{h: h, d: md5.New().(digest)}
 	s.hashed.L = &h.mu
 	h.mu.Lock()
 	defer h.mu.Unlock()

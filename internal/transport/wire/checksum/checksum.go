@@ -3,8 +3,8 @@
 package checksum
 
 import (
-	"crypto/md5"  //nolint:gosec // as SHA-1
-	"crypto/sha1" //nolint:gosec // clients ask for it, as a checksum
+	"crypto/md5"
+	"crypto/sha1" // clients ask for it, as a checksum
 	"crypto/sha256"
 	"crypto/sha512"
 	"encoding/base64"
@@ -63,11 +63,11 @@ func (a Algorithm) New() hash.Hash {
 	case CRC64NVME:
 		return crc64nvme.New()
 	case SHA1:
-		return sha1.New() //nolint:gosec // see the import
+		return sha1.New()
 	case SHA512:
 		return sha512.New()
 	case MD5:
-		return md5.New() //nolint:gosec // see the import
+		return md5.New()
 	case XXHash64:
 		return xxhash.New()
 	case XXHash3:

@@ -3,7 +3,7 @@ package sigv4
 import (
 	"cmp"
 	"crypto/hmac"
-	"crypto/sha1" //nolint:gosec // HMAC-SHA-1 is not broken, and old forms have it
+	"crypto/sha1" // HMAC-SHA-1 is not broken, and old forms have it
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/hex"
@@ -90,7 +90,7 @@ func Parse(r *http.Request) (*Signature, error) {
 	case auth != "":
 		return nil, refuse("InvalidRequest", "The authorization mechanism you have provided is not supported. Please use %s.", Algorithm)
 	}
-	return nil, nil //nolint:nilnil // an anonymous request
+	return nil, nil // an anonymous request
 }
 
 func parseHeader(r *http.Request, auth string) (*Signature, error) {
