@@ -36,8 +36,7 @@ type keyTrial struct {
 func dryRun(ctx context.Context, l *Agent) (out peer.DryRun) {
 	if err := tryKeys(ctx, l); err != nil {
 		out.CannotLead = problem.OneLine(err)
-	}
-	if err := tryAuditLog(&l.Node); err != nil {
+	} else if err := tryAuditLog(&l.Node); err != nil {
 		out.CannotLead = problem.OneLine(err)
 	}
 	if l.Config.Group == 0 {
