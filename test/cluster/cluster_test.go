@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/test/harness"
 )
 
 // TestLife: a store becomes the first node of a cluster with its data, while it runs. Then a node
@@ -95,6 +96,33 @@ func TestLife(t *testing.T) {
 	for path, local := range map[string]string{"/before": before, "/during": during, "/after": after} {
 		home.holds(path, local)
 	}
+}
+
+// TestLeaveWaitsForItsData: a node whose copies have no other place has not left yet, says so, and stays a member.
+func TestLeaveWaitsForItsData(t *testing.T) {
+	harness.NightlyOnly(t) // the command waits before it gives that answer
+	n := newNetwork(t)
+	leader, two := n.machine(), n.machine()
+	leader.start()
+	leader.run("cluster", "init", "--manual")
+	two.join(leader)
+	leader.drives(2)
+	leader.setCopies("hot:2")
+	file := n.file(5 << 20)
+	leader.run("put", file, "/file")
+	leader.whole()
+
+	if out := two.run("cluster", "leave", "--yes"); !strings.Contains(out, "node n2 has not left yet: Strake moves ") {
+		t.Errorf("its data has no other place, and leaving says:\n%s", out)
+	}
+	if c := told[api.Cluster](leader, "cluster", "status"); len(c.Nodes) != 2 {
+		t.Errorf("n2 has not left, but the cluster has %+v", c.Nodes)
+	}
+	leader.setCopies("hot:1")
+	if out := two.run("cluster", "leave", "--yes", "--wait"); !strings.Contains(out, "node n2 has left the cluster") {
+		t.Errorf("one copy is enough now, and leaving says:\n%s", out)
+	}
+	leader.holds("/file", file)
 }
 
 // TestDiskOfNode: a disk of a node dies. What the home says to do about it works as it is said.
