@@ -289,8 +289,8 @@ func (s *orphanSweep) notAdopted(ctx context.Context, o *orphan, why error) erro
 		s.report.Skipped = append(s.report.Skipped, SkippedItem{Segment: o.id, Err: why})
 	}
 	wantedGone := errors.Is(why, adopt.ErrKeyDestroyed)
-	isNews := !o.seenBefore && !wantedGone
-	if isNews || isTransient(why) {
+	firstReport := !o.seenBefore && !wantedGone
+	if firstReport || isTransient(why) {
 		s.problem(unknownSegmentText(o.id, why))
 	}
 	return nil
