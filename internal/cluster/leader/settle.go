@@ -61,7 +61,7 @@ func inTransition(ns *Nodes, p *Peer) bool {
 	switch {
 	case err != nil:
 		return recent
-	case ns.o.Term != nil && m.Voter != ns.hasJoinedVoters(m.NodeID), status.Votes && (ns.o.Term == nil || !m.Voter && !m.Learner):
+	case ns.o.Term != nil && m.Voter != ns.isVoter(m.NodeID), status.Votes && (ns.o.Term == nil || !m.Voter && !m.Learner):
 		return true // it gains or loses its vote
 	}
 	return recent && (status.Trouble != "" || slices.ContainsFunc(offers, func(o remote.Offer) bool {
