@@ -28,6 +28,7 @@ test-all: build ## every test; as root on Debian it first installs what they nee
 	@tools/test all
 
 build: ## build bin/strake
+	@test -e $(BIN) || echo "The first build takes about 13 minutes of processor time, which is about 7 minutes on two cores."
 	@mkdir -p bin
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags=-s -o $(BIN) ./cmd/strake
 
@@ -101,8 +102,8 @@ docs: build ## write the generated pages under docs/
 	$(BIN) docs --out docs/reference
 	$(GO) run ./bench/chart bench/results >docs/speed.svg
 
-screenshot: build ## take the README's picture of the console; needs root and Chromium
-	STRAKE_BIN=$(abspath $(BIN)) $(GO) test -count=1 -run '^TestScreenshot$$' ./test/console -screenshot $(abspath docs/console.png)
+screenshot: build ## take the pictures of the README and the home guide; needs root and Chromium
+	STRAKE_BIN=$(abspath $(BIN)) $(GO) test -count=1 -run '^TestHomeGuide$$' ./test/console -screenshot
 
 packages: ## build deb, rpm and tar packages of this tree into dist/ (PLATFORMS=linux/amd64 for only that)
 	@deploy/packages/build $(PLATFORMS)

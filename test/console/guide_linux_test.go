@@ -41,8 +41,14 @@ func (r *rig) disk(name string) string {
 // loopback, the bucket would count as lost with this machine.
 func (r *rig) provider() map[string]string {
 	r.Helper()
+	return r.providerAt(lanAddress)
+}
+
+// providerAt is provider at another address of this machine.
+func (r *rig) providerAt(address string) map[string]string {
+	r.Helper()
 	data, file := filepath.Join(r.dir, "provider"), filepath.Join(r.dir, "provider.toml")
-	if err := os.WriteFile(file, []byte("[rest]\nlisten = \"off\"\n[s3]\nlisten = \""+lanAddress+":0\"\n"), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte("[rest]\nlisten = \"off\"\n[s3]\nlisten = \""+address+":0\"\n"), 0o600); err != nil {
 		r.Fatal(err)
 	}
 	server := harness.Serve(r, exec.Command(r.strake, "serve", "--data", data, "--config", file))

@@ -3,6 +3,7 @@ package guides
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -19,6 +20,95 @@ func find(t *testing.T, pattern, out string) string {
 }
 
 const pairingCode = `strake connect (\w{5}(?:-\w{5}){3})`
+
+// sudo is a prefix for a script of the home guide. The machines run everything as root.
+const sudo = "sudo() { \"$@\"; }\n"
+
+const needsPackages = "it builds or installs packages; test/packages does that"
+
+func TestInstall(t *testing.T) {
+	p := read(t, "start/install.md")
+	p.skip("Install Strake", "it needs the repository's address")
+	p.skip("Try it", "TestREADME runs it")
+	p.skip("Install it as a service", needsPackages)
+	p = read(t, "guides/install.md")
+	p.skip("Install on other systems", needsPackages)
+	p.skip("Container", needsPackages)
+	p.skip("macOS", "it needs a Mac")
+	read(t, "start/windows-mac.md").skip("Connect Windows or a Mac", "it needs Samba's accounts and services; test/samba has them")
+}
+
+// A family moves its photos in, replaces a disk, loses the system disk, and travels. TestHomeGuide in
+// test/console does the steps that need a browser.
+func TestHomeGuide(t *testing.T) {
+	all := machines(t, "nas", "laptop")
+	m, laptop := all[0], all[1]
+	m.installPackage()
+	m.disks("/mnt/disk1", "/mnt/disk2", "/mnt/disk3", "/mnt/old")
+	m.run(`systemctl start strake; echo correct horse >anna
+		strake setup --disk /mnt/disk1 --disk /mnt/disk2 --copies recommended --network --person anna --password-file anna --kit kit.txt`)
+	m.run("strake kit saved " + strings.Fields(m.run("head -1 kit.txt"))[3])
+	laptop.run("strake connect " + find(t, pairingCode, m.run("strake pair anna")) + " nas; mkdir Strake/home/anna/Documents")
+
+	const moveIn = "Move your files in"
+	p := read(t, "start/move-in.md")
+	sum := m.run("mkdir /mnt/old/photos; cd /mnt/old/photos; head -c 3M /dev/urandom >cat.jpg; echo blurred >dog.jpg; sha256sum <cat.jpg")
+	m.run(sudo + p.sh(moveIn) + "rm /mnt/old/photos/dog.jpg")
+	m.run(sudo+p.sh(moveIn), "The copy is the same as the source: the source can be erased.")
+	m.run(sudo+p.sh(moveIn), "clean")
+	laptop.run("cd Strake/family/photos; test ! -e dog.jpg; mv cat.jpg tom.jpg; echo Tom >names; strake status", "everything is saved")
+
+	m.run("strake flush --copies; rm -r /mnt/disk2/strake")
+	m.await("strake status || true", "drive disk2 is unreachable")
+	m.run(sudo + read(t, "start/replace-a-disk.md").sh("Replace a disk"))
+	m.await("strake status || true", "all is well")
+
+	m.run("strake flush; systemctl kill -s KILL strake; rm -r /var/lib/strake")
+	p = read(t, "start/dead-machine.md")
+	p.skip("Get the files back", needsPackages)
+	m.answer(sudo+p.sh("Get the files back"), []string{"y"}, "Go on?", "clean")
+	m.run(sudo+p.sh("Get the files back"), "family")
+	m.run(sudo + p.sh("Replace the lost disks"))
+	m.await("strake status || true", "all is well")
+	laptop.run(strings.Replace(p.sh("Reconnect your devices"), "NEW-ADDRESS", "10.0.0.1", 1)+"strake status", "the server went back to 20")
+	laptop.run(p.sh("Reconnect your devices"), "everything is saved")
+	laptop.run("strake cat /family/photos/tom.jpg | sha256sum", sum)
+
+	const away = "Reach your files away from home"
+	p = read(t, "start/away.md")
+	m.run("ip address add 100.64.0.1/10 dev eth0")
+	laptop.run("ip address add 100.64.0.2/10 dev eth0; ip address del 10.0.0.2/24 dev eth0")
+	laptop.run(p.sh(away))
+	laptop.run(p.sh(away)+"echo away >Strake/family/postcard; strake status", "100.64.0.1", "everything is saved")
+}
+
+// The home guide is read in half an hour, from page to page.
+func TestHomeGuideIsShort(t *testing.T) {
+	const next = `\nNext: \[[^\]]+\]\(([^)]+)\)\.\n$`
+	pages, err := filepath.Glob("../../docs/start/*.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	name, words := "install.md", 0
+	for range pages {
+		content, err := os.ReadFile("../../docs/start/" + name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		text := string(content)
+		words += len(strings.Fields(text))
+		if strings.Count(text, "**Warning:**") > 1 {
+			t.Errorf("%s has more than one warning", name)
+		}
+		name = find(t, next, text)
+	}
+	if name != "../README.md" {
+		t.Errorf("the pages lead to %s, and not to the table of contents", name)
+	}
+	if words > 4500 {
+		t.Errorf("the home guide has %d words, want 4,500 at most", words)
+	}
+}
 
 // Every block of the page runs. The files then come back without the disks, from the NAS and the bucket.
 func TestSetUp(t *testing.T) {
@@ -38,14 +128,14 @@ func TestSetUp(t *testing.T) {
 	server.write("ben.txt", "battery staple")
 	server.serve("strake serve")
 
-	p := read(t, "start/setup.md")
-	server.run(p.sh("In the browser"), "#signin=")
+	p := read(t, "guides/setup.md")
+	server.run(sudo+read(t, "start/setup.md").sh("Set up the server"), "#signin=")
 	server.run(p.sh("Add the disks"), "/mnt/disk1/strake", "/mnt/disk2/strake")
 	server.run(p.sh("Add a NAS or a bucket"), "/mnt/nas/strake")
 	server.run(p.sh("Add a NAS or a bucket"))
 	server.run(p.sh("Choose the copies"), "Copies: Recent files on a disk, more on the NAS and everything in the bucket", "24 hourly, 14 daily and 8 weekly")
 	server.run(p.sh("Open the network and add people"), "https://10.0.0.1:7420/", "/home/ben")
-	server.run(p.sh("In the browser"), "https://10.0.0.1:7420/#signin=")
+	server.run("strake setup --browser", "https://10.0.0.1:7420/#signin=")
 	server.run(p.sh("Get alerts"))
 	if alerts.Load() == 0 {
 		t.Error("no test message has arrived")
@@ -54,8 +144,11 @@ func TestSetUp(t *testing.T) {
 	server.run(p.sh("Check the result"), "all is well\n", "note: when drive nas fills up")
 	server.run("strake status --check; strake status --json", `"nothing is lost until drive nas fills up"`)
 
-	code := find(t, pairingCode, server.run(p.sh("Connect a laptop")))
-	laptop.run(strings.Replace(p.sh("Connect a laptop"), "CODE", code, 1), "as anna", "everything is saved")
+	const connect = "Connect a Linux laptop"
+	p = read(t, "start/laptop.md")
+	code := find(t, pairingCode, server.run("strake pair anna"))
+	laptop.run(strings.Replace(p.sh(connect), "CODE", code, 1), "as anna")
+	laptop.run("echo hello >~/Strake/family/hello.txt\n"+p.sh(connect), "everything is saved")
 	laptop.run("test ! -e ~/Strake/home/ben; head -c 3M /dev/urandom >photo; cp photo ~/Strake/home/anna/; strake status", "everything is saved")
 	server.run("strake flush --copies")
 	server.stop("KILL")
@@ -68,11 +161,9 @@ func TestSetUp(t *testing.T) {
 func TestFromMakeRunToAService(t *testing.T) {
 	all := machines(t, "server", "laptop")
 	m, laptop := all[0], all[1]
-	p := read(t, "start/install.md")
-	for _, heading := range []string{"Install", "Linux", "Container"} {
-		p.skip(heading, "it builds or installs packages; test/packages does that")
-	}
-	p.skip("macOS", "it needs a Mac")
+	const move = "Turn `make run` into a service"
+	p := read(t, "start/service.md")
+	p.skip(move, needsPackages)
 
 	// Distributions let everybody open /dev/fuse. The home is a file system of its own, so mv has to copy.
 	m.disks("/mnt/disk1", "/mnt/disk2", "/mnt/home")
@@ -105,7 +196,6 @@ systemctl() {
 	until grep -qs ^ready /run/journal; do kill -0 $! || { cat /run/journal; return 1; }; sleep 0.1; done
 }
 `, key("UMask"), strings.ToLower(capabilities), strings.TrimPrefix(key("ExecStart"), "/usr/bin/"))
-	const move = "From make run to a service"
 	m.write("/etc/strake/strake.toml", string(config)+p.next(move, "toml"))
 	steps := p.sh(move)
 	m.run("mkdir -p /var/lib/strake/meta")
