@@ -255,7 +255,7 @@ func getFilesBack(p *reader) {
 	p.laptop.look("rm", "/home/anna/Tax return.pdf")
 	p.choose("Files", "Trash")
 	list.click("Tax return.pdf", ".check input", 0)
-	p.do(chromedp.EmulateViewport(1100, 440))
+	p.do(chromedp.EmulateViewport(1100, 490))
 	p.picture("img/trash.png", "main > *")
 	p.do(chromedp.EmulateViewport(1100, 900))
 	p.choose("Restore")
