@@ -350,6 +350,13 @@ func unpublish(w *world, s step) error {
 		return errSkip
 	}
 	allowed := by.works() && (by.administers() || by.kind != appPassword && by.user == l.source.user)
+	if !allowed && by.works() && by.kind != appPassword && by.user != nil { // a member also ends the links into their private folder
+		names := w.scene.names(l.target)
+		if l.vague || len(names) != 1 {
+			return errSkip
+		}
+		allowed = homeOf(names[0]) == by.user.name && w.scene.offers(l, reading, names[0])
+	}
 	l.revoked = allowed
 	return expect(allowed, by.post("/v1/admin/shares/delete", api.ShareID{ID: l.id}, nil))
 }
