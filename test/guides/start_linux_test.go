@@ -60,7 +60,7 @@ func TestHomeGuide(t *testing.T) {
 
 	m.run("strake flush --copies; rm -r /mnt/disk2/strake")
 	m.await("strake status || true", "drive disk2 is unreachable")
-	m.run(sudo + read(t, "start/replace-a-disk.md").sh("Replace a disk"))
+	m.run(sudo + read(t, "start/replace-a-disk.md").sh("Replace a disk") + "test -e /mnt/disk3/strake/meta/keyring")
 	m.await("strake status || true", "all is well")
 
 	m.run("strake flush; systemctl kill -s KILL strake; rm -r /var/lib/strake")

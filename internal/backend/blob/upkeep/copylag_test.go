@@ -2,10 +2,13 @@ package upkeep_test
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/backend/drive"
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
@@ -41,6 +44,34 @@ func (c *laggingCopies) Lacks(id fsapi.DriveID, seq uint64) error {
 		return fsapi.Errorf(fsapi.Busy, "behind")
 	}
 	return nil
+}
+
+// lateCopies are current on every drive but one, until that has arrived. Safe for concurrent use.
+type lateCopies struct {
+	laggingCopies
+	arrived atomic.Bool
+}
+
+func (*lateCopies) LastSeq() uint64              { return 1 }
+func (*lateCopies) Update(context.Context) error { return nil }
+
+func (c *lateCopies) Lacks(id fsapi.DriveID, _ uint64) error {
+	if id == c.stuck && !c.arrived.Load() {
+		return fsapi.Errorf(fsapi.Busy, "behind")
+	}
+	return nil
+}
+
+// D34: when a replacement is done, the store can be recovered from the new drive, even if another had the metadata all along.
+func TestReplaceWaitsForTheMetadata(t *testing.T) {
+	r := copiesRig(t, "hot:2", map[string]int{"hot": 2})
+	r.write("a", blob.Segment, random(1, 50_000))
+	dead, fresh := r.drives[0], r.addDrive("hot")
+	copies := &lateCopies{laggingCopies: laggingCopies{stuck: fresh.Info().ID}}
+	r.up.SetMetadataCopies(copies)
+	r.by = map[fsapi.DriveID]fsapi.DriveID{dead.Info().ID: fresh.Info().ID}
+	r.state(dead, drive.Offline)
+	r.waitsFor(func() { copies.arrived.Store(true) }, new(int), upkeep.JobReplace, dead.Info().ID.String(), fresh.Info().ID.String())
 }
 
 // D2, D4: a bucket keeps the dead segments that its copy of the metadata needs, and keeps no other drive from freeing them.

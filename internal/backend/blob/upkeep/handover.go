@@ -82,8 +82,33 @@ func (mg *migrator) awaitHandover(ctx context.Context, t *job.Task, id fsapi.Dri
 	points.mu.Lock()
 	delete(points.emptied, id)
 	points.mu.Unlock()
+	return mg.postponeWhileBusy(ctx, t, func() error { return mg.collector.CheckHandover(ctx, id) })
+}
+
+// awaitMetadataOn lets the job that has filled a new drive wait until that has the metadata, too. Only then can the store be
+// recovered from it, as it could from the drive that it replaces.
+func (mg *migrator) awaitMetadataOn(ctx context.Context, t *job.Task, id fsapi.DriveID) error {
+	copies := mg.o.MetadataCopies
+	if copies == nil {
+		return nil
+	}
+	seq := copies.LastSeq()
+	mg.collector.lag.update(ctx, seq)
+	return mg.postponeWhileBusy(ctx, t, func() error {
+		why := copies.Lacks(id, seq)
+		// Waiting does not help a drive that is full, has failed or is leaving. Status reports those.
+		canCatchUp := !errors.Is(why, fsapi.NoSpace) && mg.o.Drives.State(id).Writable()
+		if why == nil || !canCatchUp {
+			return nil
+		}
+		return fsapi.Errorf(fsapi.Busy, "the new drive does not have the metadata yet")
+	})
+}
+
+// postponeWhileBusy postpones a job for as long as check returns fsapi.Busy, and returns its first other result.
+func (mg *migrator) postponeWhileBusy(ctx context.Context, t *job.Task, check func() error) error {
 	for waited := false; ; waited = true {
-		why := mg.collector.CheckHandover(ctx, id)
+		why := check()
 		if !errors.Is(why, fsapi.Busy) {
 			if waited {
 				t.SetNote("")

@@ -72,13 +72,16 @@ func (mg *migrator) runReplace(ctx context.Context, t *job.Task) error {
 			return err
 		}
 		if fullPass && r.found.Load() == 0 {
-			return mg.finishReplace(ctx, t, from)
+			return mg.finishReplace(ctx, t, from, to)
 		}
 	}
 }
 
 // finishReplace forgets a drive that no record lists any more.
-func (mg *migrator) finishReplace(ctx context.Context, t *job.Task, from fsapi.DriveID) error {
+func (mg *migrator) finishReplace(ctx context.Context, t *job.Task, from, to fsapi.DriveID) error {
+	if err := mg.awaitMetadataOn(ctx, t, to); err != nil {
+		return err
+	}
 	if err := mg.awaitHandover(ctx, t, from); err != nil {
 		return err
 	}
