@@ -17,7 +17,7 @@ type Options struct {
 	// server is on this machine.
 	User, Password string
 	// CA holds certificate authorities in PEM, which are trusted besides those of the system. A server with its own
-	// authority keeps the certificate in tls/ca.pem in its data directory. With CA, the address must begin with https://.
+	// authority serves the certificate at /v1/ca.pem. With CA, the address must begin with https://.
 	CA []byte
 }
 

@@ -221,7 +221,7 @@ func (c *clusterAutoCmd) Run(g *globals) error {
 }
 
 type clusterOneCopyCmd struct {
-	Choice string `arg:"" enum:"accept,refuse" help:"accept: acknowledge them with one copy; refuse: fail them."`
+	Choice string `arg:"" enum:"accept,refuse" help:"accept: acknowledge them with one copy; refuse: let them wait until another node is back."`
 	yesFlag
 }
 
@@ -265,7 +265,7 @@ func (c *clusterLearnersCmd) Run(g *globals) error {
 type clusterRecoverCmd struct {
 	inGroup
 	configFlags
-	Alone      bool `help:"Continue with this node alone, in each metadata group that has lost its majority. Changes that only the lost nodes had are lost, and those nodes must never run again."`
+	Alone      bool `help:"Continue with this node alone, in each metadata group that has lost its majority. Changes that only the lost nodes had are lost. If those nodes return, start this one first: see docs/cluster/recover.md."`
 	ServerGone bool `help:"The other voters are destroyed or switched off: wait 25 seconds for a sign of them in a bucket, instead of up to 6 minutes."`
 }
 

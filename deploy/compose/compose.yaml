@@ -1,4 +1,4 @@
-# S3, WebDAV and NFS on this machine: see docs/start/install.md.
+# S3, WebDAV and NFS on this machine: see docs/guides/compose.md.
 services:
   strake:
     image: strake:latest
