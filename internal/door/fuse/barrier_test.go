@@ -144,6 +144,29 @@ func TestBarrierKeepsTheCache(t *testing.T) {
 	}
 }
 
+// The server has files open on its drives, and one of those may be on a network mount that hangs.
+func TestBarrierWhileAnotherMountHangs(t *testing.T) {
+	harness.Slow(t)
+	fs, nas := newWatchedFS(), newWatchedFS()
+	back := make(chan struct{})
+	nas.onFlush = func(context.Context) error { <-back; return nil }
+	s := mountFS(t, fs, nil)
+	startMapper(t, s.Dir()+"/f")
+	segment, err := os.Create(mountFS(t, nas, nil).Dir() + "/segment")
+	must(t, err)
+	defer segment.Close()
+	defer close(back)
+
+	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
+	defer cancel()
+	for range 2 { // the second finds the first one's helper still stuck
+		must(t, s.Sync(ctx))
+	}
+	if n := fs.durable.Load(); n < mappedBytes {
+		t.Errorf("%d of %d bytes are durable", n, mappedBytes)
+	}
+}
+
 // lostBytes is a LossRecord that counts.
 type lostBytes struct{ atomic.Int64 }
 

@@ -63,6 +63,27 @@ func startHelper(cmd *exec.Cmd) (*helper, error) {
 	return &helper{cmd: cmd, in: in, out: bufio.NewReader(out)}, nil
 }
 
+// startFsyncHelper returns once the helper has answered a first request.
+func startFsyncHelper(ctx context.Context) (*helper, error) {
+	h, err := startHelper(helperCommand(ctx, fsyncHelperName))
+	if err != nil {
+		return nil, err
+	}
+	if _, err := h.fsync(""); err != nil {
+		h.end()
+		return nil, err
+	}
+	return h, nil
+}
+
+// fsync returns the result of runFsyncHelper for a path.
+func (h *helper) fsync(path string) (byte, error) {
+	if _, err := io.WriteString(h.in, path+"\x00"); err != nil {
+		return 0, err
+	}
+	return h.out.ReadByte()
+}
+
 func (h *helper) end() {
 	_ = h.cmd.Process.Kill() // it may have ended
 	_ = h.cmd.Wait()

@@ -5,7 +5,7 @@ package fuse
 import (
 	"context"
 	"crypto/rand"
-	"io"
+	"errors"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -27,14 +27,15 @@ import (
 // fsync(2) on each file that may have some. It opens the file by an alias: a name that resolves once, and only for
 // the helper. That also reaches files that were renamed or unlinked.
 //
-// If the helper cannot open a file, as on a detached mount, the file's pages are invalidated instead. That writes
+// If the helper does not start, or cannot open a file, as on a detached mount, the pages are invalidated instead. That writes
 // them back too, but one at a time, and it empties the file's cache.
 type pageWriter struct {
 	r       *raw
 	running chan struct{} // capacity 1; held until the helper has ended, so that helpers do not pile up in an outage
 
-	helper  atomic.Uint32 // its process ID; 0: none
-	aliases sync.Map      // name to fsapi.Ino
+	helper   atomic.Uint32 // its process ID; 0: none
+	starting atomic.Bool   // a helper has not answered yet
+	aliases  sync.Map      // name to fsapi.Ino
 
 	progress atomic.Uint64             // counts written requests and finished files
 	writing  atomic.Int64              // WRITE requests of cached pages that are being served
@@ -50,6 +51,8 @@ const (
 	helperHandle = 1 << 63
 	// stallTimeout is how long an unmount waits for a step of the write-back that makes no progress.
 	stallTimeout = 5 * time.Second
+	// helperStartTimeout must stay below stallTimeout.
+	helperStartTimeout = 4 * time.Second
 )
 
 // mayDirtyPages reports whether the kernel can have dirty pages on behalf of f. A shared mapping needs read access
@@ -160,6 +163,35 @@ func (p *pageWriter) mountPoint() string {
 	return ""
 }
 
+var errHelperStuck = errors.New("it is stuck, perhaps on a network mount that hangs")
+
+// startHelper returns a helper that has answered. A new process first closes its copies of this one's descriptors, and
+// close(2) waits for a network mount that hangs. The write-back must not wait for a drive that it does not need.
+func (p *pageWriter) startHelper(ctx context.Context) (*helper, error) {
+	if p.starting.Swap(true) {
+		return nil, errHelperStuck
+	}
+	var h *helper
+	started := make(chan error, 1)
+	go func() {
+		var err error
+		h, err = startFsyncHelper(ctx)
+		p.starting.Store(false)
+		started <- err
+	}()
+	select {
+	case err := <-started:
+		return h, err
+	case <-time.After(helperStartTimeout):
+	}
+	go func() {
+		if <-started == nil {
+			h.end()
+		}
+	}()
+	return nil, errHelperStuck
+}
+
 // fsyncInHelper has a helper process sync the files, and returns those that it did not reach.
 func (p *pageWriter) fsyncInHelper(ctx context.Context, inos []fsapi.Ino) (missed map[fsapi.Ino]bool) {
 	missed = make(map[fsapi.Ino]bool, len(inos))
@@ -170,7 +202,7 @@ func (p *pageWriter) fsyncInHelper(ctx context.Context, inos []fsapi.Ino) (misse
 	if dir == "" {
 		return missed
 	}
-	h, err := startHelper(helperCommand(ctx, fsyncHelperName))
+	h, err := p.startHelper(ctx)
 	if err != nil {
 		p.r.log.Debug("the write-back helper did not start", "err", err)
 		return missed
@@ -182,10 +214,7 @@ func (p *pageWriter) fsyncInHelper(ctx context.Context, inos []fsapi.Ino) (misse
 	for _, i := range inos {
 		name := aliasPrefix + rand.Text()
 		p.aliases.Store(name, i)
-		if _, err := io.WriteString(h.in, filepath.Join(dir, name)+"\x00"); err != nil {
-			break
-		}
-		result, err := h.out.ReadByte()
+		result, err := h.fsync(filepath.Join(dir, name))
 		if err != nil {
 			break
 		}
