@@ -214,3 +214,22 @@ func TestAdoptedMeanwhileCondemned(t *testing.T) {
 		t.Errorf("%+v, %+v", rep, r.segment())
 	}
 }
+
+// A scrub reads many records at once. A copy that has been evicted since is not missing.
+func TestScrubSeesWhatWasEvictedMeanwhile(t *testing.T) {
+	r := copiesRig(t, "hot:1:evictable,cold:1", map[string]int{"hot": 1, "cold": 1})
+	r.write("a", blob.Segment, random(1, 50_000))
+	r.fulfil()
+	id, hot := r.segment().ID, r.drives[0]
+	hot.Fail = func(op, _ string) error {
+		if op != "Stat" {
+			return nil
+		}
+		hot.Fail = nil
+		return r.up.Evict(t.Context(), id, "hot")
+	}
+	report, err := r.up.Scrub(t.Context(), false)
+	if err != nil || len(report.Bad) != 0 || len(hot.Names()) != 0 {
+		t.Errorf("%+v, %v; the disk has %v", report, err, hot.Names())
+	}
+}

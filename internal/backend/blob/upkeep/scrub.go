@@ -380,10 +380,17 @@ func (scrub *scrubber) scrubPart(ctx context.Context, p segmentPart, sc scrubSco
 	scrub.counters.bytesScrubbed.Add(uint64(n))
 	if outcome != partBad && sc.deep {
 		scrub.o.Damage.Clear(ctx, s.ID, id)
-	} else if outcome == partBad && scrub.copies.stillExists(ctx, s.ID) {
+	} else if outcome == partBad && scrub.stillExpected(ctx, p) {
 		scrub.repairPart(ctx, s, BadPart{Segment: s.ID, Drive: id, Err: err}, r)
 	}
 	return outcome, scrub.limiter.Wait(ctx, n)
+}
+
+// stillExpected reports whether a part should be on its drive now. The scrub's record of it may be older than an eviction,
+// a move or a deletion.
+func (scrub *scrubber) stillExpected(ctx context.Context, p segmentPart) bool {
+	s, err := scrub.o.Meta.Segment(ctx, p.segment.ID)
+	return err == nil && s.Condemned.IsZero() && s.HasPartOn(p.copy.Sharded(), p.index, p.drive())
 }
 
 func (scrub *scrubber) spinsDown(id fsapi.DriveID) bool {
