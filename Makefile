@@ -10,7 +10,7 @@ ROOT  := $(shell id -u)
 MOUNT ?= $(HOME)/strake
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-all check lint format build needs acceptance bench nightly long race chaos model simulate scale histories kubernetes buckets s3-tests pynfs fuzz docs screenshot packages release image demo clean
+.PHONY: help run test test-all check lint format build needs acceptance bench nightly soak long race chaos model simulate scale histories kubernetes buckets s3-tests pynfs fuzz docs screenshot packages release image demo clean
 
 help: ## list these targets
 	@awk -F':.*## ' '/^[a-z0-9-]+:.*## /{printf "  make %-11s %s\n",$$1,$$2}' $(MAKEFILE_LIST)
@@ -48,11 +48,17 @@ bench: build ## compare with a loopback mount of the same disk
 	@tools/needs acceptance
 	$(GO) run ./bench
 
-nightly: build ## what is too long for CI: race-built servers, a rolling upgrade, new model seeds, chaos, real buckets, arm64; needs root
+nightly: build ## what is too long for CI: race-built servers, a rolling upgrade, new model seeds, chaos, real buckets, arm64, the soak; needs root
 	@tools/needs acceptance
 	@tools/needs deploy
 	@tools/needs test
 	@tools/test nightly
+
+# With CI=true, a missing program fails the soak instead of skipping it.
+soak: build ## an hour of real programs on a disk, a NAS and a bucket, with restarts and outages (LENGTH=20m for less); needs root
+	@tools/needs acceptance
+	@tools/needs test
+	CI=true STRAKE_BIN_SHIPPED=$(abspath $(BIN)) CGO_ENABLED=0 $(GO) test -trimpath -count=1 -v -timeout 0 -run '^TestSoak$$' ./test/soak -length $(or $(LENGTH),1h)
 
 long: build ## the long campaigns: crash points, kill -9, random histories
 	STRAKE_LONG=1 $(GO) test -timeout 6h -v ./test/... 
