@@ -51,6 +51,7 @@ bench: build ## compare with a loopback mount of the same disk
 nightly: build ## what is too long for CI: race-built servers, a rolling upgrade, new model seeds, chaos, real buckets, arm64, the soak; needs root
 	@tools/needs acceptance
 	@tools/needs deploy
+	@tools/needs recipes
 	@tools/needs test
 	@tools/test nightly
 
