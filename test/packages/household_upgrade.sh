@@ -33,6 +33,8 @@ inside systemctl stop strake
 rm -r /var/lib/strake disk/strake
 strake recover kit.txt --yes --server-gone --config /etc/strake/strake.toml
 inside systemctl start strake
+strake drive replace disk "$HOME/disk/new"
+await strake fsck --online
 laptop connect
 check
 say recovered

@@ -43,6 +43,7 @@ func (m *meter) latest() (text string) {
 //
 // Eviction keeps the disk and the NAS below a mark whatever they hold, so their totals would hide dead space. It has two
 // parts instead: the stored segments, which must level off since the files do, and all that a drive holds besides.
+// Nothing is evicted from the bucket, so its total shows dead space without the server's word for it.
 func (h *home) sample(m *meter) {
 	ctx, cancel := context.WithTimeout(h.Context(), harness.Timeout)
 	defer cancel()
@@ -65,6 +66,7 @@ func (h *home) sample(m *meter) {
 		i := slices.IndexFunc(status.Drives, func(d api.Drive) bool { return d.Name == drive.name })
 		m.add(drive.name+": other files, MiB", 16, float64(h.diskUsage(drive.dir)-status.Drives[i].Bytes)/mib)
 	}
+	m.add("cloud: all files, MiB", 16, float64(h.diskUsage("s3"))/mib)
 	m.add("data directory, MiB", 16, float64(h.diskUsage("data"))/mib)
 }
 
