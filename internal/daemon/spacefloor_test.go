@@ -67,6 +67,35 @@ func TestSpaceOfNewestTrashIsKept(t *testing.T) {
 	}
 }
 
+// On a full store, each deletion pushes the one before it out of the floor, and the next write purges that. The count
+// must follow, also once it has run so often that it would rather pause.
+func TestSpaceOfARecorderIsNotOvercounted(t *testing.T) {
+	s := openSmallStore(t, "copies=hot:1", true)
+	for i := range 2000 { // these make each count slow enough for that
+		name := fmt.Sprint("small", i)
+		_, err := s.vol.Batch(t.Context(), fsapi.Root, []vfs.Op{{Kind: vfs.OpPut, Path: name, Data: []byte("x")}, {Kind: vfs.OpRemove, Path: name}})
+		s.must(err)
+	}
+	s.fill(16, "")
+	s.remove(fmt.Sprint(s.files), "1") // the last did not fit
+	s.files--
+	avail := func() int64 {
+		st, err := s.vol.Statfs(t.Context(), fsapi.RootIno)
+		s.must(err)
+		return st.Avail
+	}
+	for oldest := 2; oldest < 20; oldest++ {
+		s.remove(fmt.Sprint(oldest))
+		avail()
+		if s.fill(1, "") != 1 {
+			t.Fatalf("recording %d does not fit", s.files)
+		}
+		if free := avail(); free >= 2<<20 {
+			t.Fatalf("after recording %d, statfs shows %d bytes", s.files, free)
+		}
+	}
+}
+
 func (s *smallStore) trashNames() (names []string) {
 	list, _, err := s.vol.Trash(s.t.Context(), 0)
 	s.must(err)

@@ -26,6 +26,9 @@ import (
 // Counting happens only on demand (D26). Each query adds the new trash entries. Other changes, such as a restore,
 // show after a recount, which runs for at most 1/trashShare of the time. The census never selects data for
 // deletion, so a stale one cannot lose any.
+//
+// A new entry that finds the floor full is counted in place of the older one that it pushes out. That holds until the older
+// one is purged: the new one would then still count, although it stays. So such a purge forces a recount.
 
 const (
 	// countTimeout is how long statfs waits for a count. It waits longer on a store that is short of space, where a
@@ -155,6 +158,18 @@ type spaceCounter struct {
 	seq   kv.Seq                        // before the last recount
 	took  time.Duration                 // of the last recount
 	next  time.Time                     // earliest start of the next
+
+	floorFrom  time.Time // no older entry is in the floor of the census
+	overcounts bool      // an entry of that floor may have been purged since the last recount began
+}
+
+// notePurged takes the time at which the newest of some purged entries was deleted.
+func (c *spaceCounter) notePurged(deleted time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !deleted.Before(c.floorFrom) {
+		c.overcounts = true
+	}
 }
 
 // current returns the bytes that the drives can give up, besides evictable copies. After timeout or an error it returns
@@ -162,7 +177,7 @@ type spaceCounter struct {
 func (c *spaceCounter) current(ctx context.Context, timeout time.Duration) upkeep.DriveBytes {
 	expired := c.s.o.Clock.After(timeout)
 	var err error
-	if due, quick := c.isRecountDue(); due && quick {
+	if due, await := c.isRecountDue(); due && await {
 		err = c.recounting.run(ctx, expired, c.recount)
 	} else if due {
 		c.recounting.tryStart(c.recount)
@@ -175,10 +190,15 @@ func (c *spaceCounter) current(ctx context.Context, timeout time.Duration) upkee
 	return c.sum
 }
 
-func (c *spaceCounter) isRecountDue() (due, quick bool) {
+// isRecountDue also reports whether a query should wait for the recount.
+func (c *spaceCounter) isRecountDue() (due, await bool) {
 	seq, now := c.s.o.Engine.LastSeq(), c.s.o.Clock.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.overcounts {
+		// The trash was hardly larger than the floor, which the purge has just measured, too.
+		return true, true
+	}
 	wait := c.next.Sub(now)
 	return seq != c.seq && (wait <= 0 || wait > trashShare*c.took), c.took < quickRecount // the clock may have been set back
 }
@@ -232,6 +252,9 @@ func (c *spaceCounter) recount(ctx context.Context) (err error) {
 	if due, _ := c.isRecountDue(); !due {
 		return nil
 	}
+	c.mu.Lock()
+	c.overcounts = false
+	c.mu.Unlock()
 	o := c.s.o
 	if err := c.updating.run(ctx, nil, c.update); err != nil { // or dead chunks would count as needed
 		return err
@@ -302,7 +325,7 @@ func (c *spaceCounter) update(ctx context.Context) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.sum = sum; c.census != nil && c.census.floor != nil {
-		c.floor = maps.Clone(c.census.floor.bytes)
+		c.floor, c.floorFrom = maps.Clone(c.census.floor.bytes), c.census.floor.oldest
 	}
 	return err
 }

@@ -161,6 +161,7 @@ func (s *Space) freeTrashBeyond(ctx context.Context, sh *shortage, vols []*Volum
 		cursors = append(cursors, s.trashCursor(v))
 	}
 	p := s.newPlan(sh)
+	var newest time.Time // of the entries that may be chosen
 	for met := false; !met; {
 		cursors = slices.DeleteFunc(cursors, func(c *trashCursor) bool {
 			ok, failed := c.fill(ctx)
@@ -171,7 +172,7 @@ func (s *Space) freeTrashBeyond(ctx context.Context, sh *shortage, vols []*Volum
 			break
 		}
 		c := slices.MinFunc(cursors, func(a, b *trashCursor) int { return a.page[0].Deleted.Compare(b.page[0].Deleted) })
-		h := holder{v: c.v, ino: c.page[0].Ino}
+		h, deleted := holder{v: c.v, ino: c.page[0].Ino}, c.page[0].Deleted
 		inFloor, failed := floor.has(ctx, c, false)
 		if failed != nil {
 			return false, failed
@@ -185,6 +186,7 @@ func (s *Space) freeTrashBeyond(ctx context.Context, sh *shortage, vols []*Volum
 			// Purging it would free nothing yet.
 			continue
 		}
+		newest = deleted
 		if _, err := c.OfTrashed(ctx, h.ino, func(r meta.ExpendableRef) { p.addRef(r, h) }); err != nil {
 			return false, err
 		}
@@ -203,6 +205,7 @@ func (s *Space) freeTrashBeyond(ctx context.Context, sh *shortage, vols []*Volum
 		n, failed := local.Deleted{FS: v.Local}.PurgeWhole(ctx, list, floor.scale.weigh(ctx))
 		err = cmp.Or(err, failed)
 		if n > 0 { // the owner must learn of a partial purge, too
+			s.counter.notePurged(newest)
 			noteErr := s.noteTrash(ctx, v, n)
 			freed, err = true, cmp.Or(err, noteErr)
 		}
