@@ -143,8 +143,13 @@ func (g *generator) create(path string, fileType uint32) {
 	case unix.S_IFLNK:
 		must(g.t, os.Symlink(pick(g, pick(g, names...), ".", "../a/", "/no/such//file", strings.Repeat("long/", 200)), path))
 	default:
-		// Linux reserves these major numbers for local use.
-		must(g.t, unix.Mknod(path, fileType|0o644, int(unix.Mkdev(pick[uint32](g, 60, 120), pick[uint32](g, 0, 7, 256, 1<<20-1)))))
+		// Linux reserves these major numbers for local use. Each type has its own, because rsync takes a block device for
+		// unchanged if a character device with the same number has its name.
+		major := uint32(60)
+		if fileType == unix.S_IFBLK {
+			major = 120
+		}
+		must(g.t, unix.Mknod(path, fileType|0o644, int(unix.Mkdev(major, pick[uint32](g, 0, 7, 256, 1<<20-1)))))
 	}
 	g.decorate(path)
 }
