@@ -196,7 +196,7 @@ func (s *Signature) Verify(r *http.Request, secret string, now time.Time) error 
 	if err := s.checkSignedHeaders(r); err != nil {
 		return err
 	}
-	if !s.matches(r, byName) && !s.matches(r, byNameAlone) {
+	if !s.matches(r, byName) && !s.matches(r, byNameAlone) && !s.matchesWithExpect(r) {
 		return refuse("SignatureDoesNotMatch",
 			"The request signature we calculated does not match the signature you provided. Check your key and signing method.")
 	}
@@ -210,6 +210,19 @@ func (s *Signature) Verify(r *http.Request, secret string, now time.Time) error 
 func (s *Signature) matches(r *http.Request, order func(a, b string) int) bool {
 	want := s.sign(Algorithm, hashed(s.appendCanonical(make([]byte, 0, 512), r, order)))
 	return hmac.Equal([]byte(want), []byte(s.signature))
+}
+
+// matchesWithExpect reports whether the signature is valid with an Expect header that was removed on the way, as proxies and
+// Go's HTTP/2 server do. Version 1 of Amazon's SDK for Go signs that header when it retries a large upload.
+func (s *Signature) matchesWithExpect(r *http.Request) bool {
+	if !slices.Contains(s.headers, "expect") || r.Header.Get("Expect") != "" {
+		return false
+	}
+	sent := r.Clone(r.Context())
+	return slices.ContainsFunc([]string{"100-continue", "100-Continue"}, func(value string) bool {
+		sent.Header.Set("Expect", value)
+		return s.matches(sent, byName)
+	})
 }
 
 func (s *Signature) checkTime(now time.Time) error {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -186,6 +187,36 @@ func TestParametersAreSortedByName(t *testing.T) {
 	const want = "select=&select-type=2&v=1&v=2&v2=0"
 	if got := new(Signature).canonicalQuery("v2=0&select-type=2&v=2&select&v=1", byName); got != want {
 		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+// rclone signs Expect when it retries an upload, and an HTTP/2 server does not pass that header on.
+func TestSignedExpectOverHTTP2(t *testing.T) {
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		s, err := Parse(r)
+		if err != nil || s.Verify(r, "secret", exampleTime()) != nil {
+			w.WriteHeader(http.StatusForbidden)
+		}
+	}))
+	server.EnableHTTP2 = true
+	server.StartTLS()
+	defer server.Close()
+	const headers = "expect;host;x-amz-content-sha256"
+	for value, want := range map[string]int{"100-continue": http.StatusOK, "100-Continue": http.StatusOK, "other": http.StatusForbidden} {
+		canonical := "PUT\n/\n\nexpect:" + value + "\nhost:h\nx-amz-content-sha256:UNSIGNED-PAYLOAD\n\n" + headers + "\n" + UnsignedPayload
+		text := Algorithm + "\n20130524T000000Z\n20130524/us-east-1/s3/aws4_request\n" + hashed([]byte(canonical))
+		signature := hex.EncodeToString(mac(deriveKey("secret", "20130524", "us-east-1", "s3"), text))
+		r := request(t, "PUT", server.URL+"/", strings.NewReader("data"), "Date", "Fri, 24 May 2013 00:00:00 GMT", "Expect", "100-Continue",
+			"X-Amz-Content-Sha256", UnsignedPayload, "Authorization", signed(headers, signature))
+		r.Host = "h"
+		resp, err := server.Client().Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp.Body.Close()
+		if resp.ProtoMajor != 2 || resp.StatusCode != want {
+			t.Errorf("signed with %q: %s %s", value, resp.Proto, resp.Status)
+		}
 	}
 }
 
