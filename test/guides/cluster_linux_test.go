@@ -146,7 +146,7 @@ func TestClusterRecovery(t *testing.T) {
 	position, alone, removeLost := p.sh(most), p.sh(most), p.sh(most)
 	withKit, withPassword, start := p.sh(none), p.sh(none), p.sh(none)
 	p = read(t, "troubleshooting/cluster.md")
-	status, find := p.sh("Troubleshoot a cluster"), p.sh("Addresses have changed")
+	status, find := p.sh("Problems with a cluster"), p.sh("Addresses have changed")
 	ready := p.sh("The address of keepalived is on no node, or on several")
 
 	t.Run("a disk and a node", func(t *testing.T) {
