@@ -92,6 +92,11 @@ func TestOtherVersionConverts(t *testing.T) {
 	home = s.check(client)
 	home.holds("/before", before)
 	home.run("fsck", "--online")
+
+	// The older version's mount can lose closed files, so the cluster does not pass its check until that mount has ended.
+	s.firstLeader(s.nodes...).prints("can lose closed files", "cluster", "check")
+	old.run("umount", s.oldDir)
+	s.firstLeader(s.nodes...).safe()
 }
 
 // conversionSteps report whether a node has got so far: it has a cluster map, has stopped its old part, and has
@@ -183,6 +188,7 @@ func TestOtherVersionRestored(t *testing.T) {
 				upgrade()
 			}
 			s.converted(all...)
+			s.firstLeader(all...).safe()
 			one.kill()
 			all[1].holds("/before", before)
 			all[1].holds("/after", after)
@@ -202,7 +208,6 @@ func (n *network) converted(nodes ...*machine) {
 	})
 	n.groups(1, nodes...)
 	home := n.firstLeader(nodes...)
-	home.safe()
 	n.until("the groups have the same names for the drives", func() string {
 		if first, further := home.driveNames(), home.driveNames("--group", "1"); !slices.Equal(first, further) {
 			return fmt.Sprint(first, further)

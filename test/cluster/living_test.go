@@ -215,10 +215,14 @@ func TestRollbackPastHandOver(t *testing.T) {
 func TestOtherVersionAfterRestore(t *testing.T) {
 	n := newNetwork(t)
 	leader, two := n.machine(), n.machine()
-	two.other = otherVersion(t)
+	leader.other, two.other = otherVersion(t), otherVersion(t) // a cluster that this version founds admits no older node
 	leader.start()
 	leader.run("cluster", "init", "--manual")
 	two.join(leader)
+	leader.drives(2)
+	leader.stop()
+	leader.other = n.bin
+	leader.start()
 	leader.drives(2)
 	leader.run("policy", "set", "/", "copies=hot:2")
 	file := n.file(1 << 20)
