@@ -287,11 +287,15 @@ func (wb *writeback) swapTail(ctx context.Context, n *node, pol *effectivePolicy
 	for _, e := range stored.Extents {
 		s.Parts[0].New, s.Verified[e.Chunk] = append(s.Parts[0].New, e.Extent), true // Add has checked the duplicates
 	}
-	err = wb.updateShared(func(tx *meta.Tx) error {
-		_, err := tx.Swap(s)
-		return err
+	return wb.updateShared(func(tx *meta.Tx) error {
+		swapped, err := tx.Swap(s)
+		if err != nil || len(swapped) > 0 {
+			return err
+		}
+		// Programs often delete a file right after its close. With a record, the unused segments are freed by the next
+		// garbage collection, and need not wait for the daily orphan sweep.
+		return tx.RecordStored(&fsapi.StoredData{Segments: stored.Segments})
 	})
-	return err
 }
 
 // tailExtents returns the adjoining extents from the one before seam to the last, which must reach end. It returns nil if

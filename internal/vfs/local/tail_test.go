@@ -112,6 +112,35 @@ func TestLogLinesDoNotEachRewriteTheTail(t *testing.T) {
 	}
 }
 
+// The swap is also refused if the file is deleted right after its close, as SQLite's write-ahead log is.
+func TestRefusedMergeLeavesNoOrphan(t *testing.T) {
+	r := newRig(t, rigOptions{})
+	const step = 300_001
+	data := make([]byte, 3*step)
+	rand.NewChaCha8([32]byte{}).Read(data)
+	f := r.create("f")
+	for off := 0; off < len(data); off += step {
+		r.write(f, data[off:off+step], int64(off))
+		r.ok(r.fs.FlushAll())
+	}
+	r.snapshot("s")
+	before := len(r.drive.Names())
+	r.ok(f.Close())
+	r.ok(r.fs.FlushAll())
+
+	if len(r.drive.Names()) == before {
+		t.Fatal("the tail was not stored again")
+	}
+	for _, name := range r.drive.Names() {
+		id, err := blob.ParseSegmentName(name)
+		r.ok(err)
+		if _, err := r.meta.Segment(r.ctx, id); err != nil {
+			t.Errorf("segment %v has no record, so only the orphan sweep frees it: %v", id, err)
+		}
+	}
+	r.check()
+}
+
 // The new chunks would at first be on one tier only.
 func TestAppendKeepsChunksThatHaveFurtherCopies(t *testing.T) {
 	ctx := t.Context()
