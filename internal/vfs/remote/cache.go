@@ -276,6 +276,7 @@ func (c *cache) applyOwnChangeLocked(m *fsapi.Change) {
 		c.setNameLocked(m.Dir, m.Name, m.Ino)
 	case fsapi.ChangeRemove:
 		c.setNameLocked(m.Dir, m.Name, 0)
+		c.dropLocked(m.Ino) // or deleted files would fill the cache, and displace live ones
 	case fsapi.ChangeRename: // an exchange is reported as two renames
 		c.forgetNameLocked(m.FromDir, m.From)
 		c.forgetNameLocked(m.Dir, m.Name)

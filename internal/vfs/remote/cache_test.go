@@ -391,3 +391,22 @@ func TestOvertakenAnswer(t *testing.T) {
 		r.ok(d.Close())
 	})
 }
+
+func TestDeletedFileLeavesTheCache(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		put(t, r.local, "f", "text")
+		time.Sleep(2 * time.Second)
+		fs, _ := r.counting()
+		if s, err := read(t, fs, "f"); s != "text" || err != nil || fs.CachedBytes() == 0 {
+			t.Fatalf("read %q, %v, with %d bytes cached", s, err, fs.CachedBytes())
+		}
+		if err := fs.Unlink(t.Context(), fsapi.Root, fsapi.RootIno, "f"); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		if n := fs.CachedBytes(); n != 0 {
+			t.Errorf("%d bytes are still cached", n)
+		}
+	})
+}

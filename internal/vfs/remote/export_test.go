@@ -8,3 +8,10 @@ const TidyEvery = trimEvery
 
 // Tidy asks for that now.
 func (fs *FS) Tidy() { fs.replay.trimServerRecords() }
+
+// CachedBytes is the size of the file content in the cache.
+func (fs *FS) CachedBytes() int64 {
+	fs.cache.mu.Lock()
+	defer fs.cache.mu.Unlock()
+	return fs.cache.bytes
+}
