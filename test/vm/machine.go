@@ -85,13 +85,20 @@ func (n *Net) Start(script string) *Machine {
 	m.cmd.Stdout, m.cmd.Stderr = console, console
 	// Its processes are a group, which ends with the test, however that ends.
 	m.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
-	if err := m.cmd.Start(); err != nil {
+	started := make(chan error)
+	go func() {
+		defer close(m.ended)
+		// Pdeathsig is sent when the thread ends, and harness.Netns.Do would end any thread that is not locked.
+		runtime.LockOSThread()
+		defer runtime.UnlockOSThread()
+		err := m.cmd.Start()
+		if started <- err; err == nil {
+			_ = m.cmd.Wait() // the code that the script ended with is in a file
+		}
+	}()
+	if err := <-started; err != nil {
 		n.t.Fatal(err)
 	}
-	go func() {
-		_ = m.cmd.Wait() // the code that the script ended with is in a file
-		close(m.ended)
-	}()
 	go m.keepAwake(device)
 	go m.keepTime()
 	n.t.Cleanup(m.Kill)
