@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -57,6 +58,11 @@ func (c *zfsClient) run(script string, want ...string) string {
 	out, err := c.replies.ReadString(0)
 	out = strings.TrimSuffix(out, "\x00")
 	c.t.Logf("client$ %s\n%s", script, out)
+	if err != nil {
+		c.t.Errorf("the client does not answer: %v", err)
+		c.Kill()
+		c.Wait() // shows its console
+	}
 	if err != nil || code != "0\x00" {
 		c.t.Fatalf("the script failed: exit code %q, %v", code, err)
 	}
@@ -122,8 +128,13 @@ func TestZFS(t *testing.T) {
 	check := "cmp /usr/bin/bash /tank/data/bash\n"
 	for round := range 3 {
 		client.run(fmt.Sprintf("round=%d\n%s", round, zfsWriter))
-		server.Kill()
+		// ZFS ignores a flush that fails, and lets that fsync succeed. So the synced files are listed while the server is
+		// frozen in its last state, before the client sees any error.
+		if err := server.Signal(syscall.SIGSTOP); err != nil {
+			t.Fatal(err)
+		}
 		check += "sha256sum --check --quiet <<END\n" + client.run("cat /run/synced") + "\nEND\n"
+		server.Kill()
 		client.Kill()
 		if err := server.Restart(onServer("exec strake serve")); err != nil {
 			t.Fatal(err)
