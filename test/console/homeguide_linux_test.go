@@ -141,6 +141,7 @@ func addAndShare(p *reader) {
 	p.enter("Password", password("Ben"))
 	p.fill(map[string]string{"again": password("Ben")})
 	p.enter("Their folder holds at most", "200GB")
+	p.finds("Administrator")
 	p.choose("Add")
 	p.see("/home/ben")
 	p.finds("Password…")
