@@ -146,8 +146,8 @@ enabled = false
 const zeroFSScript = `rm -rf "$1/cache" "$1/9p.sock"
 "$0" run --config "$1/zerofs.toml" & server=$!
 until [ -S "$1/9p.sock" ]; do kill -0 $server || exit; sleep 0.1; done
-trap 'umount "$1/mnt"; kill $server; wait' TERM
-"$0" mount "$1/9p.sock" "$1/mnt" &
+"$0" mount "$1/9p.sock" "$1/mnt" & client=$!
+trap 'kill $client; wait $client; kill $server; wait' TERM
 wait; exit 0`
 
 // zeroFS is a new ZeroFS in a distant bucket.
