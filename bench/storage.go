@@ -27,7 +27,7 @@ func storageGroups() []group {
 			{name: "degraded-cpu", what: "server's CPU per GiB of it", unit: "s/GiB"},
 		}},
 		{name: "bucket", run: bucketLarge, pair: bucketPair("cold:1"), gateway: true, measures: []measure{
-			{name: "bucket-write", what: "sequential write with a final fsync, copies=cold:1 in a bucket against Amazon's S3 client alone", unit: "MiB/s", min: 0.8},
+			{name: "bucket-write", what: "sequential write until the bucket has all of it, copies=cold:1 against Amazon's S3 client alone", unit: "MiB/s", min: 0.8},
 			{name: "bucket-write-own", what: "the same against Strake's object store client alone", unit: "MiB/s"},
 			{name: "bucket-read", what: "cold sequential read of it", unit: "MiB/s", min: 0.8},
 			{name: "bucket-puts", what: "PUTs per GiB written", unit: "/GiB"},
@@ -312,8 +312,17 @@ func growth(m *machine, metric string, fn func() error) (float64, error) {
 func bucketLarge(m *machine) error {
 	puts, err := m.putsOf(func() error {
 		rate, err := m.write()
-		m.value("bucket-write", rate)
-		m.value("bucket-write-own", rate)
+		if err != nil {
+			return err
+		}
+		// An fsync may return while the last segment is still on the local disk.
+		s, err := timed(func() error {
+			_, err := m.strake("flush", "--copies")
+			return err
+		})
+		mib := float64(m.o.size) / (1 << 20)
+		m.rate("bucket-write", mib, mib/rate+s)
+		m.rate("bucket-write-own", mib, mib/rate+s)
 		return err
 	})
 	if err != nil {
