@@ -122,7 +122,7 @@ func (h *home) disturb(tick time.Duration, killed *atomic.Pointer[time.Time]) []
 		outageLength  = samplesPerTick
 	)
 	var m meter
-	var endOutage func()
+	endOutage, outageEnds := func() {}, time.Time{}
 	start, outages := time.Now(), h.outages()
 	for n := 1; n <= ticks*samplesPerTick; n++ {
 		time.Sleep(time.Until(start.Add(time.Duration(n) * tick / samplesPerTick)))
@@ -131,14 +131,23 @@ func (h *home) disturb(tick time.Duration, killed *atomic.Pointer[time.Time]) []
 		}
 		h.sample(&m)
 		if n%samplesPerTick == 0 {
-			h.rotateSnapshots(n / samplesPerTick)
+			rotated := make(chan error, 1)
+			go func() { rotated <- h.rotateSnapshots(n / samplesPerTick) }()
+			select {
+			case err := <-rotated:
+				h.must(err)
+			case <-time.After(time.Until(outageEnds)):
+				// A snapshot waits like an fsync. If the outage has filled the disk, only its end lets the snapshot go on.
+				endOutage()
+				h.must(<-rotated)
+			}
 		}
 		log := func(event string) { h.Logf("%v: %s", time.Since(start).Round(time.Second), event) }
 		switch n % outagePeriod {
 		case outageLength:
 			o := outages[n/outagePeriod%len(outages)]
 			log(o.name + "; gauges:" + m.latest())
-			endOutage = o.begin()
+			endOutage, outageEnds = sync.OnceFunc(o.begin()), time.Now().Add(tick)
 		case 2 * outageLength:
 			endOutage()
 		}
@@ -163,11 +172,12 @@ func (h *home) disturb(tick time.Duration, killed *atomic.Pointer[time.Time]) []
 }
 
 // rotateSnapshots keeps the last two. It stands in for a schedule, whose shortest period is an hour.
-func (h *home) rotateSnapshots(number int) {
-	h.run(fmt.Sprint("snapshot create s", number))
-	if number > 2 {
-		h.run(fmt.Sprint("snapshot remove s", number-2))
+func (h *home) rotateSnapshots(number int) error {
+	_, err := output(h.command(fmt.Sprint("snapshot create s", number)))
+	if err == nil && number > 2 {
+		_, err = output(h.command(fmt.Sprint("snapshot remove s", number-2)))
 	}
+	return err
 }
 
 // audit checks the store, and then has each program check all its data through a server that has nothing in memory.
