@@ -275,9 +275,13 @@ func slowCopy(name string, lag time.Duration, place bool) problem.Problem {
 // driveBehind is the problem of a reachable drive that does not accept the metadata.
 func driveBehind(name string, err error) problem.Problem {
 	why, todo := watch.Cause(err).Error(), "Strake tries again by itself. If this lasts, the drive may be failing: "+shell.Inline("strake drive show %s", name)+" says more."
-	if fsapi.KindOf(err) == fsapi.NoSpace {
+	switch fsapi.KindOf(err) {
+	case fsapi.NoSpace:
 		why, todo = "it is full", "Make room on its disk. 'strake drive list' shows how much is left. "+
 			"After a rollback or recovery, 'strake quarantine release' frees the earlier metadata."
+	case fsapi.Unauthorized, fsapi.Access: // only buckets answer so, and waiting does not help
+		todo = "The bucket refuses its key. Check the key and its permissions at the provider, or give Strake a new one with " +
+			shell.Inline("strake drive set %s --access-key ID", name) + "."
 	}
 	return problem.New("drive_metadata_behind", problem.Warning, name, "drive %s lacks the newest copy of the metadata: %s", name, why).WithAdvice("%s", todo)
 }

@@ -11,6 +11,16 @@ import (
 	"github.com/strakefs/strake/internal/core/fsapi"
 )
 
+// A bucket that refuses its key stays online, so this problem is the only one that can name the remedy.
+func TestRefusedKeyAdvice(t *testing.T) {
+	for kind, refusesKey := range map[fsapi.Kind]bool{fsapi.Unauthorized: true, fsapi.Access: true, fsapi.IO: false} {
+		list := new(Manager).Problems(checkpoint.Status{Drives: []checkpoint.DriveStatus{{Name: "cloud", Err: fsapi.Errorf(kind, "refused")}}})
+		if len(list) != 1 || strings.Contains(list[0].Todo, "strake drive set cloud --access-key ID") != refusesKey {
+			t.Errorf("%v: %+v", kind, list)
+		}
+	}
+}
+
 // That drives are full is said once of each, with what to do, and not again of all.
 func TestFullDrivesLackMetadata(t *testing.T) {
 	full := fsapi.Errorf(fsapi.NoSpace, "drive a: create meta/b/0: 415 bytes wanted, 0 left above the reserve of 16777216")
