@@ -59,7 +59,7 @@ func (v *providerMove) recoverElsewhere(keys string) {
 	v.nas.t.Helper()
 	v.nas.run(keys+v.finish, "nothing would be lost", "the kit opens the store")
 	v.nas.run("systemctl stop strake")
-	v.spare.write("kit.txt", v.nas.run("cat kit.txt"))
+	v.spare.write("kit.txt", v.nas.run("cat new-kit.txt"))
 	v.spare.run(keys+"strake recover kit.txt --yes --server-gone", "clean")
 	v.spare.run(keys+"systemctl start strake; strake cat /photos/a.jpg | sha256sum", v.nas.run("sha256sum <photo"))
 }
