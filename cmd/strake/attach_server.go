@@ -61,6 +61,7 @@ func (c *mountCmd) attach(g *globals, server string) error {
 	if err != nil {
 		return err
 	}
+	mount.CloseInherited(c.Dir)
 	if !c.Foreground {
 		return c.background(g, server, secret)
 	}

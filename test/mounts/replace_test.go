@@ -4,6 +4,7 @@ package mounts
 
 import (
 	"errors"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -84,5 +85,33 @@ while read -r word; do echo $word >&3; echo $word >&4; sync open /dev/fd/4; cmp 
 
 	must(t, words.Close())
 	harness.Until(t, "the program has exited", user.Exited)
+	r.run("umount", dir)
+}
+
+// A script with an unsynced file open mounts again after the mount's process was killed. The command starts a child,
+// which must not get the file: its close would wait for the mount that the command has yet to continue.
+func TestMountInheritsOpenFile(t *testing.T) {
+	harness.Slow(t)
+	r := serve(t, "")
+	dir := filepath.Join(t.TempDir(), "mnt")
+	args := []string{"mount", dir, "--server", r.url, "--token", r.token, "--data", r.data}
+	t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) }) // after a failure
+	first := harness.Start(t, exec.Command(r.strake, append(args, "--foreground")...))
+	harness.Until(t, "it has mounted", func() bool { return strings.Contains(first.Output(), "mounted") })
+	synced, unsynced := open(t, dir, "synced", 0), open(t, dir, "unsynced", 0)
+	write(t, synced, "x")
+	must(t, synced.Sync())
+	write(t, unsynced, "x")
+	first.Kill()
+
+	again := exec.Command(r.strake, args...)
+	again.ExtraFiles = []*os.File{unsynced}
+	if out, err := again.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	_ = unsynced.Close() // it fails if the kill has lost the write
+	write(t, synced, "y")
+	must(t, synced.Close())
+	wantFile(t, synced.Name(), "xy")
 	r.run("umount", dir)
 }

@@ -26,6 +26,13 @@ func RemoveParked(dir string) bool {
 	return there.Strake() && localmount.Prepare(dir) == nil
 }
 
+// CloseInherited is keeper.CloseInherited for the mount at dir, an absolute path, if there is one.
+func CloseInherited(dir string) {
+	table := mountinfo.Table("self")
+	there, _ := mountinfo.At(table, mountinfo.Resolve(table, dir))
+	keeper.CloseInherited(there.Dev)
+}
+
 // resumeTimeout bounds the reopening of a parked mount's files. The server keeps their locks for a little longer.
 const resumeTimeout = 25 * time.Second
 

@@ -68,8 +68,16 @@ func (c *closeTable) releaseLocks(w *fuseconn.Waiting) {
 	}
 }
 
-// closeInherited closes the files of a mount that this process has from its parent. Its own children would close them while
-// nobody answers. It waits only until the descriptors are gone, not for the mount's replies.
+// CloseInherited closes the files that this process has from its parent in a kept mount, whose device number is given as in
+// the mount table. Call it before the process starts any child, if it is to continue that mount. A child would close the files
+// while nobody answers, and package os starts no second child, such as the keeper, until its first has exited.
+func CloseInherited(device string) {
+	if dev, ok := keptDevice(device); ok {
+		closeInherited(dev)
+	}
+}
+
+// closeInherited waits only until the descriptors are gone, not for the mount's replies.
 func closeInherited(dev uint64) {
 	entries, _ := os.ReadDir("/proc/self/fd") // without /proc, no keeper can be started
 	for _, e := range entries {

@@ -251,9 +251,15 @@ func removeUnusedSocket(dev uint64) {
 
 // IsKept reports whether this user has a served or parked mount with a device number, given as in the mount table.
 func IsKept(device string) bool {
+	_, ok := keptDevice(device)
+	return ok
+}
+
+func keptDevice(device string) (dev uint64, ok bool) {
 	var major, minor uint32
 	_, err := fmt.Sscanf(device, "%d:%d", &major, &minor)
-	return err == nil && errors.Is(probe(unix.Mkdev(major, minor)), unix.EPROTOTYPE)
+	dev = unix.Mkdev(major, minor)
+	return dev, err == nil && errors.Is(probe(dev), unix.EPROTOTYPE)
 }
 
 // Take returns the parked connection with a device number, which the caller must Keep, Park or Close. It returns

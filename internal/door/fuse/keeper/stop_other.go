@@ -8,5 +8,8 @@ func StopByTerm() Stop { return StopLasting }
 // Revive does nothing, because there is no systemd.
 func Revive() {}
 
+// CloseInherited does nothing, because there are no keepers.
+func CloseInherited(string) {}
+
 // IsKept returns false, because there are no keepers.
 func IsKept(string) bool { return false }

@@ -83,6 +83,13 @@ func (d Records) path(r *Record) string {
 // List returns the records of this boot, by directory.
 func (d Records) List() []Record { return d.read(func(string) {}) }
 
+// CloseInherited is keeper.CloseInherited for all recorded mounts.
+func (d Records) CloseInherited() {
+	for _, r := range d.List() {
+		keeper.CloseInherited(r.Device())
+	}
+}
+
 // Load is List for the server, and removes all other files.
 func (d Records) Load() []Record {
 	return d.read(func(name string) { _ = os.Remove(name) }) // the next start tries again
