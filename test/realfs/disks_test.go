@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -91,8 +92,8 @@ func fileSystems() []fileSystem {
 	return []fileSystem{
 		ext4, xfs,
 		onLoop("btrfs", "mkfs.btrfs -q --mixed", "mount"),
-		onLoop("exfat", "mkfs.exfat", "mount.exfat-fuse"),
-		onLoop("ntfs", "mkfs.ntfs --quick", "ntfs-3g"),
+		withoutJournal(onLoop("exfat", "mkfs.exfat", "mount.exfat-fuse")),
+		withoutJournal(onLoop("ntfs", "mkfs.ntfs --quick", "ntfs-3g")),
 		{"mergerfs", newUnion}, {"sshfs", newSSHFS},
 		{"rclone", func(t *testing.T) *disk { return newRclone(t, "off") }},
 	}
@@ -130,6 +131,35 @@ func onLoop(name, mkfs, mount string) fileSystem {
 		run(t, "%s %s %s", mount, loop.Name(), d.at)
 		return d
 	}}
+}
+
+// withoutJournal cuts and mends the disks of a FUSE driver only between its requests. Half of a rename would damage the file
+// system itself, which then loses later changes or refuses them until it is repaired.
+func withoutJournal(f fileSystem) fileSystem {
+	return fileSystem{f.name, func(t *testing.T) *disk {
+		d := f.make(t)
+		cut, mend := d.cut, d.mend
+		d.cut, d.mend = func() { betweenRequests(t, d.at, cut) }, func() { betweenRequests(t, d.at, mend) }
+		return d
+	}}
+}
+
+// betweenRequests calls f while the single-threaded driver of a mount is stopped in its read(2) of /dev/fuse.
+func betweenRequests(t *testing.T, at string, f func()) {
+	pid, err := strconv.Atoi(run(t, "pgrep --newest --full /dev/loop[0-9]+.%s$", at))
+	must(t, err)
+	defer unix.Kill(pid, unix.SIGCONT)
+	harness.Eventually(t, "the driver waits for a request", func() error {
+		must(t, unix.Kill(pid, unix.SIGSTOP))
+		call, err := os.ReadFile(fmt.Sprintf("/proc/%d/syscall", pid))
+		must(t, err)
+		if !strings.HasPrefix(string(call), fmt.Sprint(unix.SYS_READ, " ")) {
+			must(t, unix.Kill(pid, unix.SIGCONT))
+			return fmt.Errorf("its system call is %s", call)
+		}
+		return nil
+	})
+	f()
 }
 
 // limitLoop makes a loop device fail all requests beyond size bytes, or none if that is 0. The device ends with its last user.
