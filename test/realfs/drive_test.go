@@ -187,6 +187,50 @@ func TestHungMountIsReplaced(t *testing.T) {
 	must(t, errors.Join(putFilm(ctx, d, "seg/00/next"), readFilm(ctx, d, blob)))
 }
 
+// A file server may keep the lock that a drive has released during an outage. The test's lock stands for that one.
+func TestLockOutlivesOutage(t *testing.T) {
+	ctx := t.Context()
+	lockAfterOutage := func(on *disk, d *dir.Drive, meanwhile func()) {
+		must(t, putFilm(ctx, d, blob))
+		detach(t, on)
+		expectOutage(t, d)
+		remount(t, on)
+		meanwhile()
+		lock, err := osfs.OS{}.Lock(on.drive + "/.strake/lock")
+		must(t, err)
+		t.Cleanup(func() { lock.Close() })
+	}
+
+	share := newSSHFS(t)
+	d := newDrive(t, share)
+	lockAfterOutage(share, d, func() {})
+	if _, err := dir.Open(dir.Options{Path: share.drive}); !errors.Is(err, fsapi.Busy) || !strings.Contains(err.Error(), "delete "+share.drive) {
+		t.Errorf("a new process cannot know whose lock it is, but gets: %v", err)
+	}
+	must(t, putFilm(ctx, d, "seg/00/next"))
+	if !dir.Locked(osfs.OS{}, share.drive) {
+		t.Error("the drive is not locked again")
+	}
+
+	taken := newSSHFS(t)
+	d = newDrive(t, taken)
+	lockAfterOutage(taken, d, func() {
+		other, err := dir.Open(dir.Options{Path: taken.drive, Owner: &identity.Owner{Store: identity.StoreID{2}}, TakeOver: true})
+		must(t, err)
+		must(t, other.Close())
+	})
+	if err := putFilm(ctx, d, "seg/00/next"); err == nil || !dir.Locked(osfs.OS{}, taken.drive) {
+		t.Errorf("the lock of the new owner was broken: %v", err)
+	}
+
+	local := ext4.make(t)
+	d = newDrive(t, local)
+	lockAfterOutage(local, d, func() {})
+	if err := putFilm(ctx, d, "seg/00/next"); !errors.Is(err, fsapi.Busy) {
+		t.Errorf("the lock on a local disk was broken: %v", err)
+	}
+}
+
 func TestRefusals(t *testing.T) {
 	for reason, newDisk := range map[string]func() *disk{
 		"--vfs-cache-mode off": func() *disk { return newRclone(t, "writes") },

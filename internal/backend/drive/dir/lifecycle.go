@@ -50,7 +50,7 @@ func (d *Drive) beginSession(admit func() error) error {
 	lock, err := d.fs.Lock(d.private(lockFile))
 	switch {
 	case errors.Is(err, syscall.EWOULDBLOCK):
-		return fsapi.Errorf(fsapi.Busy, "drive %s in %s is in use by another process", d.info.ID, d.opts.Path)
+		return d.errLocked()
 	case osfs.Lockless(err):
 		lock = nil
 	case err != nil:
@@ -73,6 +73,28 @@ func (d *Drive) beginSession(admit func() error) error {
 	}
 	d.session.Store(s)
 	return nil
+}
+
+func (d *Drive) errLocked() error {
+	advice := ""
+	if d.traits().Shared { // see breakOwnLock
+		advice = ". If no machine runs one, the file server has kept the lock through an outage: delete " + d.private(lockFile)
+	}
+	return fsapi.Errorf(fsapi.Busy, "drive %s in %s is in use by another process%s", d.info.ID, d.opts.Path, advice)
+}
+
+// breakOwnLock removes a lock file that is still locked by an earlier session, and reports whether it did. A soft NFS mount drops
+// the unlock that it cannot deliver, and the file server then keeps the lock for as long as this machine has any mount of it.
+// REQUIRES d.sessionMu, and no session.
+func (d *Drive) breakOwnLock(ctx context.Context) bool {
+	if !d.traits().Shared {
+		return false // the kernel's own locks cannot leak
+	}
+	// Whoever has opened the drive meanwhile has claimed it, or is about to. That fences this process, as on a NAS without locks.
+	if stillOwner := d.ownership != nil && d.ownership.Verify(ctx, 0) == nil; !stillOwner {
+		return false
+	}
+	return d.fs.Remove(d.private(lockFile)) == nil
 }
 
 // closeTimeout is how long a mount that hangs can delay the use of its successor.
@@ -166,7 +188,7 @@ func (d *Drive) reopen(ctx context.Context) (reopened bool, err error) {
 	if d.traits().Union == nil { // a union must remember its branches
 		d.knownTraits.Store(nil) // it may be mounted differently now
 	}
-	err = d.beginSession(func() error {
+	admit := func() error {
 		if err := d.ownership.Verify(ctx, 0); err != nil {
 			return err
 		}
@@ -179,7 +201,11 @@ func (d *Drive) reopen(ctx context.Context) (reopened bool, err error) {
 		clear(d.unsynced)
 		d.used.Forget()
 		return nil
-	})
+	}
+	err = d.beginSession(admit)
+	if errors.Is(err, fsapi.Busy) && d.breakOwnLock(ctx) {
+		err = d.beginSession(admit)
+	}
 	return err == nil, err
 }
 
