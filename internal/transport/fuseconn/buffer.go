@@ -18,6 +18,19 @@ const (
 	maxXattr      = 64 << 10
 )
 
+// residentBytes covers every request but a large WRITE, which a crash may fail anyway. The rest takes no memory until it is used.
+const residentBytes = dataOffset + 128<<10
+
+// newRequestBuffer returns a buffer whose start is in memory. A killed process can still take a request from the queue, but gets no
+// more pages. If the copy needs one, the kernel fails the request with EIO instead of keeping it for the next process.
+func newRequestBuffer(size, page int) *requestBuffer {
+	b := make(requestBuffer, size)
+	for i := 0; i < min(size, residentBytes); i += page {
+		b[i] = 1
+	}
+	return &b
+}
+
 func (b requestBuffer) requestSpace() []byte { return b[requestOffset:] }
 
 // message returns the request after n bytes were read.
@@ -41,7 +54,7 @@ func newBufferPool(maxWrite int, maxMemory int64) bufferPool {
 	size := dataOffset + max((maxWrite+page-1)/page*page, maxXattr+page)
 	return bufferPool{
 		inUse: make(chan struct{}, max(1, maxMemory/int64(size))),
-		free:  &sync.Pool{New: func() any { b := make(requestBuffer, size); return &b }},
+		free:  &sync.Pool{New: func() any { return newRequestBuffer(size, page) }},
 	}
 }
 
