@@ -282,3 +282,29 @@ func TestGroupReplacedWhileCopied(t *testing.T) {
 		must(t, w.e.Close())
 	})
 }
+
+// Earlier outages of the only drive do not lengthen the wait after a short one.
+func TestBackoffStartsAnew(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		s := w.shipper(Options{GroupAge: time.Second})
+		ctx, cancel := context.WithCancel(t.Context())
+		done := make(chan error)
+		go func() { done <- s.Run(ctx) }()
+		for outage := range 10 {
+			w.commits(3)
+			later(20 * time.Second)
+			if st := s.Status(); st.Err != nil || st.Seq != w.last() {
+				t.Errorf("after %d outages the drive has batch %d of %d: %v", outage, st.Seq, w.last(), st.Err)
+			}
+			w.drives[0].setFail(func(string, string) error { return fsapi.NoDevice })
+			w.commits(3)
+			later(10 * time.Second)
+			w.drives[0].setFail(nil)
+		}
+		cancel()
+		must(t, <-done)
+		s.Close()
+		must(t, w.e.Close())
+	})
+}

@@ -19,7 +19,7 @@ import (
 func (s *Shipper) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	pause := time.Duration(0)
+	pause, shipped := time.Duration(0), kv.Seq(0)
 	for {
 		err := s.tailEngine(ctx, &wg)
 		switch {
@@ -28,6 +28,9 @@ func (s *Shipper) Run(ctx context.Context) error {
 		case err == nil:
 			pause = 0
 			continue
+		}
+		if seq := s.published().Seq; seq > shipped { // the last outage has ended, and this is a new one
+			pause, shipped = 0, seq
 		}
 		pause = min(max(2*pause, minBackoff), maxBackoff)
 		s.o.Log.Warn("metadata is not being copied to drives", "err", err, "retry", pause)
