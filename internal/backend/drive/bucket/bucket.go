@@ -247,7 +247,10 @@ func (d *Drive) ReadAt(ctx context.Context, name string, off int64, p []byte) (i
 		return 0, err
 	}
 	n, _, err := d.store.Get(ctx, name, off, p)
-	return n, d.fail(d.confirmAbsent(ctx, name, err), "read", name)
+	if err = d.confirmAbsent(ctx, name, err); fsapi.FailureOf(err) == fsapi.FailureAbsent && !isPolled(name) {
+		n, _, err = d.store.Get(ctx, name, off, p) // a versioned Ceph bucket can miss an object that is being replaced
+	}
+	return n, d.fail(err, "read", name)
 }
 
 // Stat implements drive.Drive.

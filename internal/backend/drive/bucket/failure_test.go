@@ -1,6 +1,7 @@
 package bucket_test
 
 import (
+	"context"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -58,5 +59,31 @@ func TestFailures(t *testing.T) {
 				return func() { s.Store = healthy }
 			})
 		})
+	}
+}
+
+// missesOnce answers the next read with NotExist, as a versioned Ceph bucket may while the object is replaced.
+type missesOnce struct {
+	object.Store
+	miss bool
+}
+
+func (s *missesOnce) Get(ctx context.Context, key string, off int64, p []byte) (int, object.Object, error) {
+	if s.miss {
+		s.miss = false
+		return 0, object.Object{}, fsapi.Errorf(fsapi.NotExist, "get %s: Not Found", key)
+	}
+	return s.Store.Get(ctx, key, off, p)
+}
+
+func TestReadSurvivesOneFalseNotFound(t *testing.T) {
+	s := &missesOnce{Store: store(t, mem.New(mem.Options{}))}
+	d := made(t, bucket.Options{Store: s})
+	defer d.Close()
+	must(t, d.Replace(t.Context(), "meta/keyring", []byte("keys")))
+	s.miss = true
+	got := make([]byte, 4)
+	if _, err := d.ReadAt(t.Context(), "meta/keyring", 0, got); err != nil || string(got) != "keys" || s.miss {
+		t.Errorf("read %q, %v", got, err)
 	}
 }
