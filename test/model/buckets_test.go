@@ -3,12 +3,14 @@
 package model
 
 import (
+	"cmp"
 	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
+	"strconv"
 	"strings"
 	"time"
 
@@ -21,6 +23,11 @@ import (
 func createBucket(w *world, s step) error {
 	if w.furtherGroup == 0 || w.volumes[s.name] != nil {
 		return errSkip
+	}
+	// An owner's quota cannot extend to another volume, so the bucket would be a directory.
+	quota, err := get[api.OwnerQuota](w, "/v1/admin/quota/owner", api.OwnerQuotaReq{User: strconv.Itoa(quotaUID)})
+	if err != nil || quota.Bytes != 0 {
+		return cmp.Or(err, errSkip)
 	}
 	v := &volume{state: newState(w.volumes[mainVolume].policies["/"]), volumeName: s.name}
 	v.doors = newDoors(w, v)

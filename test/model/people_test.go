@@ -150,6 +150,20 @@ func (sc *scene) standing() (ids, folders []string) {
 	return ids, folders
 }
 
+// formerPaths returns, by a folder's path, where it was shared before it was moved out of its sharer's reach. Such a share keeps
+// that path in lists, so that the sharer does not learn the new one.
+func (sc *scene) formerPaths() map[string][]string {
+	former := map[string][]string{}
+	for _, sh := range sc.shares {
+		for _, p := range sc.names(sh.target) {
+			if !sh.ended() && !sh.source.owns(p) {
+				former[p] = append(former[p], sh.madeAt)
+			}
+		}
+	}
+	return former
+}
+
 // end makes a request that ends rights, and applies that to the model. The response must name all that has ended,
 // except for named, the ids or the folder that the request is about.
 func (w *world) end(c caller, route string, req any, apply func(), named ...string) error {
@@ -158,6 +172,7 @@ func (w *world) end(c caller, route string, req any, apply func(), named ...stri
 		return expect(true, err)
 	}
 	before, foldersBefore := w.scene.standing()
+	formerPaths := w.scene.formerPaths()
 	apply()
 	w.scene.endLinks()
 	after, foldersAfter := w.scene.standing()
@@ -165,7 +180,7 @@ func (w *world) end(c caller, route string, req any, apply func(), named ...stri
 		return slices.ContainsFunc(resp.Ended, func(g api.Grant) bool { return g.ID == name || g.Kind == api.GrantShare && g.Path == name })
 	}
 	for _, name := range except(append(before, foldersBefore...), slices.Concat(after, foldersAfter, named)...) {
-		if !listed(name) {
+		if !listed(name) && !slices.ContainsFunc(formerPaths[name], listed) {
 			return violated("ended", "%s has ended, too, but the response lists only %+v", name, resp.Ended)
 		}
 	}
@@ -298,7 +313,7 @@ func shareFolder(w *world, s step) error {
 }
 
 func (sc *scene) bind(by *credential, p string) binding {
-	return binding{origin: origin{source: by, asAdmin: by.administers()}, target: sc.at(p), home: homeOf(p)}
+	return binding{origin: origin{source: by, asAdmin: by.administers()}, target: sc.at(p), madeAt: p}
 }
 
 func unshareFolder(w *world, s step) error {

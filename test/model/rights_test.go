@@ -159,13 +159,13 @@ func (sc *scene) detach(p string) { delete(sc.at(path.Dir(p)).entries, path.Base
 type binding struct {
 	origin
 	target *inode
-	home   string // homeOf the target when it was made
+	madeAt string // the target's path when it was made
 }
 
 // worksAt reports whether the target may be offered while it has a path.
 func (b binding) worksAt(p string) bool {
 	home := homeOf(p)
-	return home == "" || home == b.home || b.source.user != nil && home == b.source.user.name
+	return home == "" || home == homeOf(b.madeAt) || b.source.user != nil && home == b.source.user.name
 }
 
 type folderShare struct {
