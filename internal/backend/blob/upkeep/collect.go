@@ -234,7 +234,7 @@ func (gc *collector) noteUnopened(s *fsapi.Segment, why error, pointNeedsIt bool
 	case pointNeedsIt:
 		// Its record stays in any case.
 		r.Waiting++
-	case awaitsDrive:
+	case awaitsDrive, lost && !allDrivesReadable:
 		// Status names the drive, whose return or removal ends the wait.
 		r.Waiting++
 	case scanWanted && allDrivesReadable && !unknownFormat:

@@ -160,6 +160,28 @@ func TestRepairedLossLeavesNothing(t *testing.T) {
 	}
 }
 
+// Status already names an unreachable drive. Its dead shard is no further problem, and goes with the drive.
+func TestLostSegmentWaitsForLastDrive(t *testing.T) {
+	r := copiesRig(t, "hot:2+1", map[string]int{"hot": 3})
+	r.write("old", blob.Segment, random(1, 100_000))
+	old := r.drives[:3]
+	for _, d := range old {
+		r.unplug(d)
+		r.addDrive("hot")
+	}
+	r.giveUp(old[0])
+	r.giveUp(old[1])
+	r.write("new", blob.Segment, random(1, 100_000))
+	if rep := r.gc(upkeep.GCOptions{SkipDelay: true}).Collect; rep.Deleted != 0 || rep.Waiting != 1 || len(rep.Skipped) > 0 {
+		t.Errorf("while the last drive is away: %+v", rep)
+	}
+	r.giveUp(old[2])
+	if rep := r.gc(upkeep.GCOptions{SkipDelay: true}).Collect; rep.Deleted != 1 || len(rep.Skipped) > 0 {
+		t.Errorf("once it is given up: %+v", rep)
+	}
+	r.check()
+}
+
 // A duplicate that is written during an outage of the cold tier must not cost the older file its copy there.
 func TestOldSegmentStaysUntilSuperseded(t *testing.T) {
 	for _, secondLoss := range []bool{false, true} {
