@@ -114,7 +114,7 @@ func setPerson(w *world, s step) error {
 		p.disabled = !p.disabled
 		req.Disabled = &p.disabled
 	case s.how == "join" && !p.inFamily:
-		p.inFamily, req.Groups = true, []string{family}
+		p.inFamily, p.joined, req.Groups = true, w.scene.now, []string{family}
 	case s.how == "leave" && p.inFamily:
 		p.inFamily, req.LeaveGroups = false, []string{family}
 	case s.how == "promote" && !p.admin:

@@ -47,6 +47,7 @@ type scene struct {
 type person struct {
 	name                               string
 	since                              int
+	joined                             int // the time at which they last joined family
 	admin, inFamily, disabled, deleted bool
 }
 
@@ -211,7 +212,9 @@ const reading, writing right = false, true // writing includes reading
 
 // sharesFor are those of a place that give a member a right now.
 func (at place) sharesFor(c *credential, r right) []*folderShare {
-	return slices.DeleteFunc(slices.Clone(at.shares), func(sh *folderShare) bool { return !sh.serves(c.user) || r == writing && !sh.write })
+	return slices.DeleteFunc(slices.Clone(at.shares), func(sh *folderShare) bool {
+		return !sh.serves(c.user) || r == writing && !sh.write || sh.to == family && at.time < c.user.joined
+	})
 }
 
 func (at place) allows(c *credential, r right) bool {
