@@ -41,6 +41,9 @@ func (m *Manager) Bar(ctx context.Context, ids ...fsapi.DriveID) (release func()
 		for _, r := range releases {
 			r()
 		}
+		if m.upkeep != nil { // no job starts for a barred drive, and a script that repeats its command bars it most of the time
+			m.upkeep.StartDueJobs()
+		}
 	}
 	// Rewrite the records unchanged. A transaction that passed the metadata's drive check before the bar has
 	// read one of them, so it now conflicts, retries and sees the bar.

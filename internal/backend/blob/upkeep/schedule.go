@@ -117,6 +117,9 @@ func (sched *scheduler) DriveChanged(id fsapi.DriveID, st drive.State) {
 	w.wake()
 }
 
+// StartDueJobs has Run look for due jobs now, instead of at its next tick. It does not block.
+func (sched *scheduler) StartDueJobs() { sched.drives.wake() }
+
 func (t *driveTracker) retryFailedJobs() {
 	t.mu.Lock()
 	t.retry = true
