@@ -176,13 +176,10 @@ func buildGofmt(dir string) error {
 
 // copyAndCompare writes more than the server's memory holds, reads it back and deletes it.
 func copyAndCompare(name string) error {
-	f, err := os.Create(name)
-	if err != nil {
-		return err
-	}
-	wrote := sha256.New()
-	_, err = io.CopyBuffer(io.MultiWriter(f, wrote), io.LimitReader(rand.Reader, 1<<30), make([]byte, 1<<20))
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
+	// This process must not open the file. The child that becomes MinIO would close it, and that waits for MinIO.
+	wrote, write := sha256.New(), exec.Command("dd", "of="+name, "bs=1M", "iflag=fullblock", "conv=fsync")
+	write.Stdin = io.TeeReader(io.LimitReader(rand.Reader, 1<<30), wrote)
+	if _, err := output(write); err != nil {
 		return err
 	}
 	read, err := output(exec.Command("bash", "-o", "pipefail", "-c", `dd if="$0" bs=1M iflag=direct | sha256sum`, name))
