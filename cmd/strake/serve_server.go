@@ -15,7 +15,6 @@ import (
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/daemon"
 	"github.com/strakefs/strake/internal/door/fuse/keeper"
-	"github.com/strakefs/strake/internal/door/fuse/mounttab"
 	"github.com/strakefs/strake/internal/store/datadir"
 )
 
@@ -31,7 +30,7 @@ func (c *serveCmd) Run(g *globals) error {
 	if err != nil {
 		return err
 	}
-	mounttab.In(cfg.Data.Dir).CloseInherited()
+	daemon.CloseInherited(cfg.Data.Dir)
 	cfg.Engine.ReadOnly = cfg.Engine.ReadOnly || c.ReadOnly
 	cfg.Fuse.Mount = cmp.Or(c.Mount, cfg.Fuse.Mount)
 	cfg.Fuse.Volume = cmp.Or(c.Volume, cfg.Fuse.Volume)

@@ -29,6 +29,7 @@ import (
 	"github.com/strakefs/strake/internal/core/sdnotify"
 	"github.com/strakefs/strake/internal/core/telemetry"
 	"github.com/strakefs/strake/internal/door/fuse/mounts"
+	"github.com/strakefs/strake/internal/door/fuse/mounttab"
 	"github.com/strakefs/strake/internal/door/rest"
 	"github.com/strakefs/strake/internal/door/webdav"
 	"github.com/strakefs/strake/internal/store"
@@ -382,3 +383,7 @@ func (s *server) feedWatchdog(ctx context.Context) {
 		own.Ping(ctx)
 	})
 }
+
+// CloseInherited closes the files that this process has from its parent in the mounts of a data directory. Call it before Serve,
+// and before any child is started: see keeper.CloseInherited.
+func CloseInherited(dataDir string) { mounttab.In(dataDir).CloseInherited() }
