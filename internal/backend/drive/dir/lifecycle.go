@@ -78,7 +78,7 @@ func (d *Drive) beginSession(admit func() error) error {
 func (d *Drive) errLocked() error {
 	advice := ""
 	if d.traits().Shared { // see breakOwnLock
-		advice = ". If no machine runs one, the file server has kept the lock through an outage: delete " + d.private(lockFile)
+		advice = ". If no machine uses it, the file server has kept the lock through an outage: delete " + d.private(lockFile)
 	}
 	return fsapi.Errorf(fsapi.Busy, "drive %s in %s is in use by another process%s", d.info.ID, d.opts.Path, advice)
 }
@@ -90,7 +90,8 @@ func (d *Drive) breakOwnLock(ctx context.Context) bool {
 	if !d.traits().Shared {
 		return false // the kernel's own locks cannot leak
 	}
-	// Whoever has opened the drive meanwhile has claimed it, or is about to. That fences this process, as on a NAS without locks.
+	// Another holder that has not claimed the drive loses its lock too. The owner record and the marks then keep the two apart, as
+	// on a NAS without locks.
 	if stillOwner := d.ownership != nil && d.ownership.Verify(ctx, 0) == nil; !stillOwner {
 		return false
 	}
