@@ -126,6 +126,7 @@ func (ns *Nodes) sendHeartbeat(ctx context.Context, p *Peer, timeout time.Durati
 	if known != nil && ns.o.Term != nil {
 		beat.Slow = known.Slow(relativePosition(ns.Member(ns.o.Term.Number()), ns.Member(p.Number)))
 	}
+	_, before, _, _ := p.Status()
 	status, err := peer.SendHeartbeat(limited, p.Link, beat)
 	for i := 0; known != nil && i < len(status.Delayed); i++ {
 		known.Delayed(status.Delayed[i])
@@ -157,10 +158,7 @@ func (ns *Nodes) sendHeartbeat(ctx context.Context, p *Peer, timeout time.Durati
 	missed := err != nil && ns.n.Clock.Now().Sub(p.since) >= announceAfter
 	newServer := status.HTTP != "" && status.HTTP != p.status.HTTP
 	if status.Version != "" { // it answered, though it may be too old
-		if status.Started != p.status.Started { // it restarted, perhaps with another configuration
-			p.keysSent = time.Time{}
-		}
-		p.status = status
+		p.recordStatusLocked(status, before.Settings)
 	}
 	p.mu.Unlock()
 	if newServer {
@@ -189,6 +187,19 @@ func (ns *Nodes) sendHeartbeat(ctx context.Context, p *Peer, timeout time.Durati
 	if err := ns.Table.RenewCertificate(p.Number, p.Link, send); err != nil {
 		ns.n.Log.Error("cannot renew the certificate of a node; retrying", "node", m.Name, "err", err)
 	}
+}
+
+// recordStatusLocked stores the reply to a heartbeat. settingsBefore is p.status.Settings when the heartbeat was
+// sent. The caller holds p.mu.
+func (p *Peer) recordStatusLocked(status peer.NodeStatus, settingsBefore *peer.SettingsState) {
+	if status.Started != p.status.Started { // it restarted, perhaps with another configuration
+		p.keysSent = time.Time{}
+	}
+	// The node has answered a change of settings meanwhile, and may have written this reply before that change.
+	if p.status.Settings != settingsBefore {
+		status.Settings = p.status.Settings
+	}
+	p.status = status
 }
 
 // reconcile acts on a node's last heartbeat: it probes, reopens and adds the node's drives.

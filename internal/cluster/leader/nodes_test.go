@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/cluster/member"
+	"github.com/strakefs/strake/internal/cluster/peer"
 	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/problem"
 )
@@ -20,6 +21,24 @@ func TestRelativePosition(t *testing.T) {
 		if got := relativePosition(leader, m); got != want {
 			t.Errorf("%+v: %s, want %s", m, got, want)
 		}
+	}
+}
+
+// A heartbeat that a change of settings overtakes does not bring back the settings from before the change.
+func TestOvertakenHeartbeat(t *testing.T) {
+	reply := func(digest string) peer.NodeStatus {
+		return peer.NodeStatus{Settings: &peer.SettingsState{Digest: digest}}
+	}
+	p := &Peer{status: reply("old")}
+	before := p.status.Settings
+	p.status.Settings = reply("changed").Settings
+	p.recordStatusLocked(reply("old"), before)
+	if got := p.status.Settings.Digest; got != "changed" {
+		t.Errorf("after the overtaken heartbeat: %s", got)
+	}
+	p.recordStatusLocked(reply("next"), p.status.Settings)
+	if got := p.status.Settings.Digest; got != "next" {
+		t.Errorf("after the next heartbeat: %s", got)
 	}
 }
 
