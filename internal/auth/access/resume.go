@@ -86,7 +86,10 @@ func (v *View) Reopen(ctx context.Context, open Opener, c *fsapi.Cred, ino fsapi
 
 // SetattrAgain repeats a change of size and times that a failover lost. The first call was checked
 // against the mode of that time, so now it is enough to own the file or to be allowed to write it.
-func (v *View) SetattrAgain(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.SetAttr) (fsapi.Attr, error) {
+//
+// If the file has lost its name since, findOpen is asked for a handle of it that the principal holds, or nil. The
+// change is then checked under that handle's LastPath, as the writes before and after it are.
+func (v *View) SetattrAgain(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s vfs.SetAttr, findOpen func(fsapi.Ino) vfs.File) (fsapi.Attr, error) {
 	d, err := v.begin(ctx)
 	if err != nil {
 		return fsapi.Attr{}, err
@@ -95,7 +98,12 @@ func (v *View) SetattrAgain(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, s
 	if err != nil || a.Type != fsapi.TypeRegular || s.Mode != nil || s.Uid != nil || s.Gid != nil {
 		return v.Setattr(ctx, c, ino, s)
 	}
-	if _, _, err := v.beginChecked(ctx, ino, PutObject); err != nil {
+	if _, _, err = v.beginChecked(ctx, ino, PutObject); err != nil {
+		if open, ok := findOpen(ino).(*file); ok {
+			err = open.allow(ctx, PutObject)
+		}
+	}
+	if err != nil {
 		return fsapi.Attr{}, err
 	}
 	if d.User == nil {

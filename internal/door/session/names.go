@@ -125,7 +125,9 @@ func setattr(ctx context.Context, s *session, req *message.Setattr, _ []byte) (m
 	case !req.Data.AckedAt.IsZero():
 		c = s.replayCred(&req.Cred)
 		if v := s.rights.Load().view; v != nil {
-			set = v.SetattrAgain
+			set = func(ctx context.Context, c *fsapi.Cred, ino fsapi.Ino, to vfs.SetAttr) (fsapi.Attr, error) {
+				return v.SetattrAgain(ctx, c, ino, to, s.findOpen)
+			}
 		}
 	case req.Data.Seq != 0: // size and times are buffered, so the call must not be recorded as executed
 		c.Call.Seq = 0

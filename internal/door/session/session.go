@@ -363,6 +363,18 @@ func (s *session) file(handle uint64) (*file, error) {
 	return nil, fsapi.Errorf(fsapi.BadHandle, "the session has no open file %d", handle)
 }
 
+// findOpen returns one of the session's handles of an inode, or nil. It searches all open files.
+func (s *session) findOpen(ino fsapi.Ino) vfs.File {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, f := range s.files {
+		if f.Ino() == ino {
+			return f.File
+		}
+	}
+	return nil
+}
+
 func (s *session) dir(handle uint64) (vfs.Dir, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

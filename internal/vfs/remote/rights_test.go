@@ -245,8 +245,10 @@ func TestUserAfterFailover(t *testing.T) {
 		for _, name := range []string{"kept", "deleted"} {
 			_, file, err := m.Create(ctx, kernel, f.ann, name, vfs.NewNode{Mode: 0o444}, vfs.OpenRead|vfs.OpenWrite)
 			f.ok(err)
-			_, err = file.WriteAt(ctx, []byte("text"), 0)
-			f.ok(err)
+			f.ok(failure(file.WriteAt(ctx, []byte("te"), 0)))
+			// This is replayed by the inode, not by the handle. If that were refused, the next write would be dropped too.
+			f.ok(failure(m.Setattr(ctx, kernel, file.Ino(), vfs.SetAttr{Mtime: new(time.Unix(1e8, 0))})))
+			f.ok(failure(file.WriteAt(ctx, []byte("xt"), 2)))
 			files = append(files, file)
 		}
 		f.ok(m.Unlink(ctx, kernel, f.ann, "deleted"))
