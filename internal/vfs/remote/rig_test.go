@@ -15,6 +15,8 @@ import (
 	"github.com/strakefs/strake/internal/backend/kv"
 	"github.com/strakefs/strake/internal/backend/kv/mem"
 	"github.com/strakefs/strake/internal/backend/meta"
+	"github.com/strakefs/strake/internal/core/clock"
+	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/door/session"
@@ -58,6 +60,8 @@ type rig struct {
 	local  *local.FS       // nil: the server is unreachable; guarded by mu
 	server *session.Server // guarded by mu
 	conns  map[net.Conn]bool
+	// crashed stops the timers of local, whose flusher would otherwise write into the next server's metadata.
+	crashed *atomic.Bool
 }
 
 // records are those of sessions, on a disk that may be slow or fail.
@@ -121,7 +125,9 @@ func (r *rig) start() {
 	there, err := r.meta.Sessions(context.Background())
 	r.ok(err)
 	var srv *session.Server
+	crashed := new(atomic.Bool)
 	local, err := local.New(local.Options{
+		Clock:   clockUntil(crashed),
 		Outages: r.outages, FreeSpace: r.freeSpace, FlushAge: r.flushAge, SegmentBytes: r.segmentBytes,
 		Meta: r.meta, Blob: local.AdaptBlobStore(r.blob), Volume: r.vol.ID, StartInGrace: len(there) > 0,
 		OnLockConflict: func(o vfs.LockOwner, ino fsapi.Ino) { srv.NoteLockContention(o, ino) },
@@ -154,7 +160,20 @@ func (r *rig) start() {
 	srv.Begin()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.local, r.server = local, srv
+	r.local, r.server, r.crashed = local, srv, crashed
+}
+
+// clockUntil returns a clock whose timers do not fire once stopped is set.
+func clockUntil(stopped *atomic.Bool) clock.Clock {
+	return clocktest.WithTimers(clock.Real, func(d time.Duration) <-chan time.Time {
+		fired := make(chan time.Time, 1)
+		time.AfterFunc(d, func() {
+			if !stopped.Load() {
+				fired <- time.Now()
+			}
+		})
+		return fired
+	})
 }
 
 // settled is the volume as a door of the server's machine has it.
@@ -180,6 +199,7 @@ func (r *rig) crash() {
 	r.mu.Lock()
 	local, srv := r.local, r.server
 	r.local, r.server = nil, nil
+	r.crashed.Store(true)
 	r.mu.Unlock()
 	srv.Close()
 	r.Cleanup(func() { _ = local.Close(context.Background()) })
