@@ -32,7 +32,7 @@ import (
 
 const (
 	// countTimeout is how long statfs waits for a count. It waits longer on a store that is short of space, where a
-	// program may delete files because of a low figure.
+	// program may delete files because of a low figure, and while the last figure is known to be too high.
 	countTimeout, shortCountTimeout = 500 * time.Millisecond, 5 * time.Second
 	// quickRecount is the longest recount that statfs waits for. It is also how long recounts may run without a pause.
 	quickRecount = 100 * time.Millisecond
@@ -159,8 +159,10 @@ type spaceCounter struct {
 	took  time.Duration                 // of the last recount
 	next  time.Time                     // earliest start of the next
 
-	floorFrom  time.Time // no older entry is in the floor of the census
-	overcounts bool      // an entry of that floor may have been purged since the last recount began
+	floorFrom time.Time // no older entry is in the floor of the census
+	// floorPurges counts the purges that may have taken an entry of that floor. countedPurges is its value at the start of
+	// the last recount that has ended.
+	floorPurges, countedPurges uint64
 }
 
 // notePurged takes the time at which the newest of some purged entries was deleted.
@@ -168,13 +170,23 @@ func (c *spaceCounter) notePurged(deleted time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !deleted.Before(c.floorFrom) {
-		c.overcounts = true
+		c.floorPurges++
 	}
+}
+
+// overcounts reports whether the census may count entries that have moved into the floor.
+func (c *spaceCounter) overcounts() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.floorPurges != c.countedPurges
 }
 
 // current returns the bytes that the drives can give up, besides evictable copies. After timeout or an error it returns
 // the last figures.
 func (c *spaceCounter) current(ctx context.Context, timeout time.Duration) upkeep.DriveBytes {
+	if c.overcounts() {
+		timeout = shortCountTimeout
+	}
 	expired := c.s.o.Clock.After(timeout)
 	var err error
 	if due, await := c.isRecountDue(); due && await {
@@ -192,13 +204,13 @@ func (c *spaceCounter) current(ctx context.Context, timeout time.Duration) upkee
 
 // isRecountDue also reports whether a query should wait for the recount.
 func (c *spaceCounter) isRecountDue() (due, await bool) {
-	seq, now := c.s.o.Engine.LastSeq(), c.s.o.Clock.Now()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.overcounts {
+	if c.overcounts() {
 		// The trash was hardly larger than the floor, which the purge has just measured, too.
 		return true, true
 	}
+	seq, now := c.s.o.Engine.LastSeq(), c.s.o.Clock.Now()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	wait := c.next.Sub(now)
 	return seq != c.seq && (wait <= 0 || wait > trashShare*c.took), c.took < quickRecount // the clock may have been set back
 }
@@ -253,8 +265,13 @@ func (c *spaceCounter) recount(ctx context.Context) (err error) {
 		return nil
 	}
 	c.mu.Lock()
-	c.overcounts = false
+	purges := c.floorPurges
 	c.mu.Unlock()
+	defer func() { // also after an error, which would otherwise be repeated without a pause
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.countedPurges = purges
+	}()
 	o := c.s.o
 	if err := c.updating.run(ctx, nil, c.update); err != nil { // or dead chunks would count as needed
 		return err
