@@ -109,12 +109,22 @@ func (d *decision) path(ino fsapi.Ino) (string, error) {
 	if !d.Confined() {
 		return "", nil
 	}
-	path, err := d.v.pathOf(d.ctx, ino)
+	paths, err := d.v.pathsOf(d.ctx, ino)
 	if errors.Is(err, fsapi.NotExist) {
 		err = fsapi.Errorf(fsapi.Stale, "inode %d no longer has a name", ino)
 	}
-	d.cachedPath, d.cachedIno = path, ino
-	return path, err
+	if err != nil {
+		d.cachedPath, d.cachedIno = "", ino
+		return "", err
+	}
+	// A kernel does not look a cached name up again, so one hard link must stay usable when another moves out of reach.
+	for i, path := range paths {
+		d.cachedPath, d.cachedIno = path, ino
+		if isLast := i == len(paths)-1; isLast || d.allowStat(path, false) == nil {
+			break
+		}
+	}
+	return d.cachedPath, nil
 }
 
 // child returns the path under which name in dir is checked. It is meaningful only for a confined grant.

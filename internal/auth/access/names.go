@@ -91,13 +91,15 @@ func (v *View) Parent(ctx context.Context, ino fsapi.Ino) (fsapi.Ino, string, er
 	if err == nil && a.Ino == ino {
 		return dir, name, nil
 	}
-	v.mu.Lock() // the volume returned a link that the principal cannot see; try the one they used
-	link, linked := v.links[ino]
+	v.mu.Lock() // the volume returned a link that the principal cannot see; try those that they used
+	links := v.links[ino]
 	v.mu.Unlock()
-	if !linked {
-		return 0, "", cmp.Or(err, fsapi.Errorf(fsapi.NotExist, "inode %d was renamed meanwhile", ino))
+	for _, link := range links {
+		if a, err := v.Lookup(ctx, fsapi.Root, link.dir, link.name); err == nil && a.Ino == ino {
+			return link.dir, link.name, nil
+		}
 	}
-	return link.dir, link.name, nil
+	return 0, "", cmp.Or(err, fsapi.Errorf(fsapi.NotExist, "inode %d was renamed meanwhile", ino))
 }
 
 // allowCreate checks the creation of an inode at path.

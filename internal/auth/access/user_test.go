@@ -188,6 +188,24 @@ func TestNoOtherNameForWhatIsDenied(t *testing.T) {
 	r.refused("a listing that would be empty", err, fsapi.Access)
 }
 
+// A kernel that has both names cached asks by the inode alone.
+func TestHardLinkStaysWhenTheOtherLeaves(t *testing.T) {
+	for _, moved := range []string{"/b/d/first", "/b/d"} {
+		r := newRig(t)
+		r.has(put("/b/d/first"), put("/c/other"), vfs.Op{Kind: vfs.OpLink, Path: "/b/d/first", To: "/b/second"})
+		ann, ino := r.user("ann", 0, statement("Allow", "s3:*", "b/*")), r.stat("/b/second").Ino
+		r.ok(ann.read("/b/second"))
+		r.ok(ann.read("/b/d/first"))
+		r.has(vfs.Op{Kind: vfs.OpRename, Path: moved, To: "/c/away"})
+		f, err := ann.v.Open(t.Context(), fsapi.Root, ino, vfs.OpenRead)
+		r.ok(err)
+		r.ok(f.Close())
+		r.has(vfs.Op{Kind: vfs.OpRemove, Path: "/b/second"})
+		_, err = ann.v.Open(t.Context(), fsapi.Root, ino, vfs.OpenRead)
+		r.refused("with no name within reach", err, fsapi.Access)
+	}
+}
+
 func TestDirectoryGrant(t *testing.T) {
 	r := newRig(t)
 	r.has(put("/a/in/f"), put("/a/out"), put("/a/in/.s3~versions/f/1"), vfs.Op{Kind: vfs.OpSymlink, Path: "/a/in/sym", Target: "../out"})

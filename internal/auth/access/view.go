@@ -22,8 +22,8 @@ type View struct {
 	snapshots Snapshots // see ShowSnapshots; nil: not served
 
 	mu    sync.Mutex
-	links map[fsapi.Ino]dentry // the names by which hard-linked files were found; guarded by mu
-	temps map[string]tempName  // temporary names, and the names they stand for; guarded by mu
+	links map[fsapi.Ino][]dentry // the names by which hard-linked files were found, the latest first; guarded by mu
+	temps map[string]tempName    // temporary names, and the names they stand for; guarded by mu
 }
 
 var _ vfs.FS = (*View)(nil)
@@ -37,6 +37,9 @@ type dentry struct {
 // maxLinks bounds View.links, which is emptied when it is full. A file without an entry is checked under the
 // name that vfs.FS.Parent returns.
 const maxLinks = 1 << 16
+
+// maxNamesPerFile bounds each list in View.links.
+const maxNamesPerFile = 4
 
 // Open returns the principal's view of a volume, where "" means the default one. It returns fsapi.NotExist for
 // an unknown volume, and the errors that View describes.
@@ -78,27 +81,56 @@ func (v *View) rememberLink(dir fsapi.Ino, name string, a *fsapi.Attr) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.links == nil || len(v.links) >= maxLinks {
-		v.links = map[fsapi.Ino]dentry{}
+		v.links = map[fsapi.Ino][]dentry{}
 	}
-	v.links[a.Ino] = dentry{dir, name}
-}
-
-// pathOf returns the path under which an inode is checked: "/a/b", or "" for the root. It returns
-// fsapi.NotExist if the inode has no name.
-func (v *View) pathOf(ctx context.Context, ino fsapi.Ino) (string, error) {
-	if ino >= fsapi.FirstVirtualIno && ino < fsapi.FirstSnapshotIno && v.snapshots == nil {
-		return "/" + vfs.VirtualName, nil
-	}
-	var names []string
-	v.mu.Lock()
-	link, linked := v.links[ino]
-	v.mu.Unlock()
-	if linked {
-		if a, err := v.fs.Lookup(ctx, fsapi.Root, link.dir, link.name); err == nil && a.Ino == ino {
-			name, _ := v.finalName(link.name)
-			names, ino = append(names, name), link.dir
+	names := []dentry{{dir, name}} // a new slice, because pathsOf reads the old one without the lock
+	for _, earlier := range v.links[a.Ino] {
+		if earlier != names[0] && len(names) < maxNamesPerFile {
+			names = append(names, earlier)
 		}
 	}
+	v.links[a.Ino] = names
+}
+
+// pathOf returns the first of pathsOf.
+func (v *View) pathOf(ctx context.Context, ino fsapi.Ino) (string, error) {
+	paths, err := v.pathsOf(ctx, ino)
+	if err != nil {
+		return "", err
+	}
+	return paths[0], nil
+}
+
+// pathsOf returns the paths under which an inode may be checked, each like "/a/b", or "" for the root. Those are the
+// remembered names that it still has, the latest first, or else one path. It returns fsapi.NotExist if the inode has no name.
+func (v *View) pathsOf(ctx context.Context, ino fsapi.Ino) (paths []string, err error) {
+	if ino >= fsapi.FirstVirtualIno && ino < fsapi.FirstSnapshotIno && v.snapshots == nil {
+		return []string{"/" + vfs.VirtualName}, nil
+	}
+	v.mu.Lock()
+	links := v.links[ino]
+	v.mu.Unlock()
+	for _, link := range links {
+		if a, err := v.fs.Lookup(ctx, fsapi.Root, link.dir, link.name); err != nil || a.Ino != ino {
+			continue
+		}
+		dir, err := v.pathByParents(ctx, link.dir)
+		if err != nil {
+			return nil, err
+		}
+		name, _ := v.finalName(link.name)
+		paths = append(paths, dir+"/"+name)
+	}
+	if len(paths) > 0 {
+		return paths, nil
+	}
+	path, err := v.pathByParents(ctx, ino)
+	return []string{path}, err
+}
+
+// pathByParents returns the path that vfs.FS.Parent leads to.
+func (v *View) pathByParents(ctx context.Context, ino fsapi.Ino) (string, error) {
+	var names []string
 	for ino != fsapi.RootIno {
 		dir, name, err := v.fs.Parent(ctx, ino)
 		if err == nil {
