@@ -152,7 +152,11 @@ func (s *Space) Offer(ctx context.Context, copies []policy.Copy) (local.FreeSpac
 	if free.AllCopies < f.Size(ctx)/shortDivisor {
 		timeout = shortCountTimeout
 	}
-	return f.With(ctx, s.counter.current(ctx, timeout), true), nil
+	offered := s.counter.current(ctx, timeout)
+	if s.counter.overcounts() { // the recount is late; the purge that made it necessary has left little to give up
+		return free, nil
+	}
+	return f.With(ctx, offered, true), nil
 }
 
 // AddOffered adds what would be given up to the available bytes of drives, once one of them is nearly full. Before that,
