@@ -176,6 +176,14 @@ func crashInOutage(w *world, s step) error {
 			return err
 		}
 	}
+	// The log lags by up to a second. A kill within it would bring the purged files back in lost+found.
+	w.await("the intent log is empty", func() error {
+		logs, err := os.ReadDir(host.data() + "/intent")
+		if len(logs) > 0 {
+			return fmt.Errorf("it has %v", logs)
+		}
+		return err
+	})
 	return errors.Join(removeTree(w, inboxDir), awaitHealth(w))
 }
 
