@@ -12,8 +12,8 @@ import (
 const countWait = 500 * time.Millisecond
 
 // Usage counts the bytes of a drive's blobs. While the count is unknown, it lists them in the background: that takes
-// minutes on a large drive, so no caller's deadline may cover it. A blob that changes just as the listing passes it may be
-// counted twice or not at all, until the next count. Safe for concurrent use.
+// minutes on a large drive, so no caller's deadline may cover it. A blob that is deleted or replaced just as the listing passes
+// it may be miscounted, until the next count. Safe for concurrent use.
 type Usage struct {
 	clock clock.Clock
 	list  ListFunc
@@ -26,6 +26,9 @@ type Usage struct {
 	listed  int64  // bytes up to after
 	listing *usageListing
 	closed  bool
+	// grown has the bytes added during a listing to the blobs that it had yet to reach, until it reports them. It may never
+	// do so: it has read their directory already, or they are not committed yet.
+	grown map[string]int64
 }
 
 // ListFunc lists all blobs after a name, like Drive.List.
@@ -40,7 +43,9 @@ type usageListing struct {
 }
 
 // NewUsage returns a Usage whose count is unknown.
-func NewUsage(c clock.Clock, list ListFunc) *Usage { return &Usage{clock: c, list: list} }
+func NewUsage(c clock.Clock, list ListFunc) *Usage {
+	return &Usage{clock: c, list: list, grown: map[string]int64{}}
+}
 
 // Set makes the count known. Call it before the first Measure.
 func (u *Usage) Set(bytes int64) {
@@ -63,6 +68,8 @@ func (u *Usage) Add(name string, bytes int64) {
 	u.bytes = max(u.bytes+bytes, 0)
 	if name <= u.after {
 		u.listed = max(u.listed+bytes, 0)
+	} else if u.listing != nil {
+		u.grown[name] += bytes
 	}
 }
 
@@ -111,13 +118,18 @@ func (u *Usage) count(ctx context.Context, l *usageListing, after string) {
 		u.mu.Lock()
 		defer u.mu.Unlock()
 		u.after, u.listed = b.Name, u.listed+b.Size
+		delete(u.grown, b.Name)
 		return nil
 	})
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.listing = nil; l.err == nil {
-		u.bytes, u.known, u.after, u.listed = u.listed, true, "", 0
+	if u.listing = nil; l.err != nil {
+		return
 	}
+	for _, bytes := range u.grown {
+		u.listed += max(bytes, 0) // a blob that was deleted unlisted has not been counted
+	}
+	u.bytes, u.known, u.after, u.listed, u.grown = u.listed, true, "", 0, map[string]int64{}
 }
 
 // Close ends a running listing and waits for it. No other is started.
