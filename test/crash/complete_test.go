@@ -598,9 +598,10 @@ func TestFullTierGivesPointUp(t *testing.T) {
 	r := newLagRig(t, func(c *config.Config) { c.Drives[1].Quota, c.GC.Delay = size*3/2+2<<20, 1 })
 	old := r.write("db", size)
 	r.settle()
-	r.write("db", size)
+	// The films come first. With only the new db pending, a write that finds space short would rightly give the point up.
 	r.write("film", size)
 	r.write("film2", size)
+	r.write("db", size)
 	r.advance()
 	harness.Eventually(t, "the NAS is known to be full", func() error {
 		if _, err := r.Drives.Set.Place(r.ctx, blob.PlacementRequest{Tier: "cold", Min: 1, BytesPerDrive: size}); !errors.Is(err, fsapi.NoSpace) {
