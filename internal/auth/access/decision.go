@@ -113,18 +113,25 @@ func (d *decision) path(ino fsapi.Ino) (string, error) {
 	if errors.Is(err, fsapi.NotExist) {
 		err = fsapi.Errorf(fsapi.Stale, "inode %d no longer has a name", ino)
 	}
-	if err != nil {
-		d.cachedPath, d.cachedIno = "", ino
-		return "", err
+	path := ""
+	if err == nil {
+		path = d.firstVisible(paths, ino)
 	}
-	// A kernel does not look a cached name up again, so one hard link must stay usable when another moves out of reach.
-	for i, path := range paths {
+	d.cachedPath, d.cachedIno = path, ino
+	return path, err
+}
+
+// firstVisible returns the first of a file's paths that the principal may see, or else the last. A kernel does not look a
+// cached name up again, so one hard link must stay usable when another moves out of reach.
+func (d *decision) firstVisible(paths []string, ino fsapi.Ino) string {
+	last := len(paths) - 1
+	for _, path := range paths[:last] {
 		d.cachedPath, d.cachedIno = path, ino
-		if isLast := i == len(paths)-1; isLast || d.allowStat(path, false) == nil {
-			break
+		if d.allowStat(path, false) == nil {
+			return path
 		}
 	}
-	return d.cachedPath, nil
+	return paths[last]
 }
 
 // child returns the path under which name in dir is checked. It is meaningful only for a confined grant.
