@@ -264,10 +264,17 @@ func (m *machine) drives(n int) {
 }
 
 // quiesce waits until background work is at rest, and returns the status then.
-func (m *machine) quiesce() api.Status {
+func (m *machine) quiesce() (s api.Status) {
 	m.t.Helper()
 	m.run("debug", "quiesce")
-	return told[api.Status](m, "status")
+	// Status does not wait long for a further group. It then lacks that group's counts, and says that survival is unknown.
+	m.until("every metadata group is in the status", func() string {
+		if s = told[api.Status](m, "status"); m.group != 0 && (s.Survival == nil || !s.Survival.Known) {
+			return s.Summary
+		}
+		return ""
+	})
+	return s
 }
 
 // whole checks that all data has every copy once background work is at rest.
