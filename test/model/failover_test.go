@@ -25,6 +25,8 @@ func failover(w *world, s step) error {
 	}
 	s.door = "cli"
 	if s.how == "move" {
+		w.doors[s.door] = checkingCLI{cliDoor{w}}
+		defer func() { w.doors[s.door] = cliDoor{w} }()
 		err = errors.Join(moveLeader(w, w.front), rename(w, s))
 	} else {
 		err = old.frozen(func() error { return rename(w, s) })
@@ -36,6 +38,24 @@ func failover(w *world, s step) error {
 	after, err := auditedChanges(w)
 	if err == nil && (len(after) <= len(before) || !slices.Equal(after[len(after)-len(before):], before)) {
 		return violated("audit", "the log had\n%s\nand has now\n%s", strings.Join(before, "\n"), strings.Join(after, "\n"))
+	}
+	return err
+}
+
+// checkingCLI is the commands while a leader steps down. One that the leader has begun, and cannot finish in the second
+// that it then has, fails with the advice to check and repeat it.
+type checkingCLI struct{ cliDoor }
+
+func (d checkingCLI) rename(from, to string) error {
+	err := d.cliDoor.rename(from, to)
+	if !says(err, "changed in the middle of the command") {
+		return err
+	}
+	switch _, err = d.read(from); {
+	case err == nil: // it was not carried out
+		err = d.cliDoor.rename(from, to)
+	case isMissing(err):
+		_, err = d.read(to)
 	}
 	return err
 }
