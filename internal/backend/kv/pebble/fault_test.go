@@ -404,8 +404,10 @@ func TestUnsyncedManifest(t *testing.T) {
 	}
 	written := make(chan struct{}) // the next WAL has a batch, too
 	fault.SetRule(func(c osfstest.Call) osfstest.Outcome {
-		if c.Op == osfstest.OpSync && strings.Contains(c.Name, "MANIFEST-") {
+		if c.Op == osfstest.OpSync && isTable(c.Name) { // not at the manifest, whose lock a writer may need
 			<-written
+		}
+		if c.Op == osfstest.OpSync && strings.Contains(c.Name, "MANIFEST-") {
 			return osfstest.Outcome{Err: syscall.EIO}
 		}
 		return osfstest.Outcome{}
