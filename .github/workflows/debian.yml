@@ -13,7 +13,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       # Tests mount file systems and create namespaces. They also leave orphans, which need an init.
       options: --privileged --init
       volumes: [/tmp] # not on the container's overlay file system
@@ -37,7 +37,7 @@ jobs:
             ${{ github.workflow }}-
       - uses: actions/setup-node@v6
         with:
-          node-version: 22
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2 # for the servers that Debian lacks
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
