@@ -186,7 +186,8 @@ func (r *reclaimer) reopenForReplay(i *inode, handle uint64, token []byte) error
 
 func (r *reclaimer) onReplayFailed(i *inode, writes []*pendingWrite, err error) {
 	deleted := errors.Is(err, fsapi.Stale) || errors.Is(err, fsapi.NotExist)
-	if deleted && !i.fs.Unsaved.spooled() && !i.fs.forReplay { // its handles are stale, and nobody else can ask
+	if deleted && !i.fs.Unsaved.spooled() && !i.fs.forReplay { // only its handles can still ask for the writes
+		i.fs.Losses.FailHandles(i.ino, fsapi.Wrap(fsapi.Stale, err, "write a file again after a restart of the server"))
 		i.forgetWrites(writes)
 		return
 	}

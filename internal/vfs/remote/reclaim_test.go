@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/door/session"
 	"github.com/strakefs/strake/internal/vfs"
 	"github.com/strakefs/strake/internal/vfs/remote"
 )
@@ -131,4 +132,35 @@ func (r *rig) content(ino fsapi.Ino) string {
 	n, err := f.ReadAt(r.Context(), p, 0)
 	r.ok(errors.Join(err, f.Close()))
 	return string(p[:n])
+}
+
+// staleSetattr is a volume that claims not to know the files whose attributes are set.
+type staleSetattr struct{ vfs.FS }
+
+func (staleSetattr) Setattr(context.Context, *fsapi.Cred, fsapi.Ino, vfs.SetAttr) (fsapi.Attr, error) {
+	return fsapi.Attr{}, fsapi.Errorf(fsapi.Stale, "there is no such file")
+}
+
+// TestDroppedReplayFailsHandles: a server may reopen a handle, and yet refuse its replay as stale. The handle must not
+// go on as if it had its writes.
+func TestDroppedReplayFailsHandles(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, ctx := newRig(t), t.Context()
+		fs := r.client(nil)
+		a := put(t, fs, "f", "first")
+		r.ok(fs.Syncfs(ctx))
+		file, err := r.open(fs, "f", vfs.OpenRead|vfs.OpenWrite)
+		r.ok(err)
+		r.ok(failure(file.WriteAt(ctx, []byte("se"), 0)))
+		r.ok(failure(fs.Setattr(ctx, fsapi.Root, a.Ino, vfs.SetAttr{Mtime: new(time.Unix(1e8, 0))})))
+		r.ok(failure(file.WriteAt(ctx, []byte("cond"), 2)))
+		r.crash()
+		r.through = func(v *session.Volume) { v.FS = staleSetattr{v.FS} }
+		r.start()
+		r.ok(failure(fs.Statfs(ctx, fsapi.RootIno)))
+		if err := file.Sync(ctx, false); !errors.Is(err, fsapi.Stale) {
+			t.Errorf("fsync gives %v, and the file has %q", err, r.content(a.Ino))
+		}
+		_ = file.Close() // it may report the error again
+	})
 }
