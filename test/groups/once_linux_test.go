@@ -168,3 +168,36 @@ func TestGroupsAreReportedAsOne(t *testing.T) {
 		return nil
 	})
 }
+
+// TestStatusLacksGroup: status must not vouch for the copies of a group that it could not ask.
+func TestStatusLacksGroup(t *testing.T) {
+	harness.Slow(t)
+	t.Parallel()
+	c := newCluster(t, harness.NewNetns(t), "", "full", "full", "full")
+	c.run(c.nodes[0], "cluster", "group", "create")
+	c.awaitGroup("is ready", func(g api.ClusterGroup) bool { return g.Note == "" })
+	var status api.Status
+	harness.Until(t, "all copies are counted", func() bool {
+		return c.call(&status, "GET", "/v1/status", nil) == nil && status.Redundancy.State == api.RedundancyFull
+	})
+
+	leader := c.leader()
+	for _, n := range c.nodes { // group 1 loses its majority, and group 0 keeps it
+		if n == leader {
+			continue
+		}
+		c.ok(n.server.Stop())
+		run := filepath.Dir(datadir.Layout{Path: n.data}.Group(1).Socket())
+		c.ok(errors.Join(os.RemoveAll(run), os.WriteFile(run, nil, 0o600)))
+		n.server = harness.Serve(t, c.serve(n))
+	}
+	harness.Eventually(t, "status says that not all copies are counted", func() error {
+		if err := c.call(&status, "GET", "/v1/status", nil); err != nil {
+			return err
+		}
+		if status.Redundancy.State != api.RedundancyCounting {
+			return fmt.Errorf("redundancy is %q, with the problems %q", status.Redundancy.State, status.Problems)
+		}
+		return nil
+	})
+}

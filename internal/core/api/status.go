@@ -192,7 +192,7 @@ const (
 	RedundancyWriting  = "writing"  // complete, except for new data whose copies are being written
 	RedundancyReduced  = "reduced"  // some data has fewer copies than it should
 	RedundancyLost     = "lost"     // some data cannot be read now
-	RedundancyCounting = "counting" // the server has started and has not counted yet
+	RedundancyCounting = "counting" // the server has not counted since its start, or a metadata group does not answer
 )
 
 // Redundancy classifies the stored data by its available copies. Stored is the total; the classes of missing redundancy

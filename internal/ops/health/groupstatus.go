@@ -25,6 +25,7 @@ func (n *Status) addGroups(ctx context.Context, out *api.Status) {
 		g := groups[number]
 		if g == nil {
 			lists = append(lists, route.Answer[api.Drives]{Group: number, Err: fsapi.Errorf(fsapi.NoDevice, "group %d, which does not answer", number)})
+			admin.AddRedundancy(&out.Redundancy, &api.Redundancy{State: api.RedundancyCounting})
 			continue
 		}
 		lists = append(lists, route.Answer[api.Drives]{Group: number, Value: api.Drives{Drives: g.Drives}})
