@@ -33,6 +33,10 @@ type Options struct {
 	Browsers bool
 }
 
+// maxHeaderLines replaces the 500 of net/http. Each key of an S3 object's metadata is a line, and fewer than this fit
+// into the 64 KiB of that door's header.
+const maxHeaderLines = 5000
+
 // Server is a running HTTP server. Stop it with Shutdown.
 type Server struct {
 	protocol string
@@ -84,6 +88,7 @@ func serveOne(l net.Listener, network *Network, o Options) *Server {
 		ReadHeaderTimeout:            30 * time.Second,
 		IdleTimeout:                  2 * time.Minute,
 		MaxHeaderBytes:               o.MaxHeader,
+		MaxHeaderValueCount:          maxHeaderLines,
 		DisableGeneralOptionsHandler: o.AllOptions,
 		BaseContext:                  func(net.Listener) context.Context { return ctx },
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {

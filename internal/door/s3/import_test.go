@@ -38,7 +38,7 @@ type migration struct {
 func newMigration(t *testing.T) *migration {
 	m := &migration{t: t, from: newUnversionedRig(t).rig, to: newUnversionedRig(t).rig}
 	serve := func(r *rig, filter *atomic.Pointer[func(http.ResponseWriter, *http.Request) bool]) string {
-		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 			if r == m.from && req.Method != http.MethodGet && req.Method != http.MethodHead {
 				t.Errorf("the source gets %s %s", req.Method, req.URL)
 			}
@@ -46,6 +46,8 @@ func newMigration(t *testing.T) *migration {
 				r.door.ServeHTTP(w, req)
 			}
 		}))
+		s.Config.MaxHeaderValueCount = 1000 // for TestLargeMetadata
+		s.Start()
 		t.Cleanup(s.Close)
 		return s.URL
 	}
