@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"unicode/utf8"
 )
 
 // JSONError prefixes err with a line number. err comes from decoding the JSON value at offset from in text. If
@@ -14,9 +15,11 @@ import (
 func JSONError(text []byte, from int, err error) error {
 	at := from
 	if e, ok := errors.AsType[*json.SyntaxError](err); ok {
-		at += int(e.Offset) - 1
-		if name := NameNonASCII(text, at); name != "" { // encoding/json names its first byte
-			_, context, _ := strings.Cut(e.Error(), "' ")
+		end := min(from+int(e.Offset), len(text)) // of the offending character
+		_, size := utf8.DecodeLastRune(text[:end])
+		at = end - size
+		_, context, quoted := strings.Cut(e.Error(), "' ")
+		if name := NameNonASCII(text, at); quoted && name != "" { // it may be invisible, or look like ASCII
 			err = fmt.Errorf("invalid character %s %s", name, context)
 		}
 	} else if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {

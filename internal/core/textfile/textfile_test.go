@@ -63,9 +63,11 @@ func TestValue(t *testing.T) {
 }
 
 func TestJSONErrorNamesTheCharacter(t *testing.T) {
-	text := []byte("{\n\u00a0\"a\": 1}")
-	const want = "line 2: invalid character U+00A0 (no-break space) looking for beginning of object key string"
-	if err := JSONError(text, 0, json.Unmarshal(text, new(any))); err.Error() != want {
-		t.Errorf("%v; want %s", err, want)
+	for character, name := range map[string]string{"\u00a0": "U+00A0 (no-break space)", "\xa0": "0xA0 (not UTF-8)"} {
+		text := []byte("{\n" + character + `"a": 1}`)
+		want := "line 2: invalid character " + name + " looking for beginning of object key string"
+		if err := JSONError(text, 0, json.Unmarshal(text, new(any))); err.Error() != want {
+			t.Errorf("%v; want %s", err, want)
+		}
 	}
 }
