@@ -28,6 +28,8 @@ linters:
     rules:
       - path: _test\.go
         linters: [errcheck, unparam, bodyclose]
+      - text: 'SA1019: github.com/klauspost/compress/s2\.' # S2 is part of the stored formats
+        linters: [staticcheck]
       - path: ^test/acceptance/ # it kills what it runs: errors on the way down say nothing
         linters: [errcheck]
 issues: # hide none

@@ -59,7 +59,7 @@ func (m *machine) gateway() (url string, err error) {
 	go func() { ended <- cmd.Wait() }()
 	m.beside = append(m.beside, func() error {
 		_ = cmd.Process.Kill() // it may have ended
-		<-ended
+		<-ended                //nolint:errcheck // it reports the kill
 		return nil
 	})
 	return bucketURL("http://" + at), answers("http://"+at+"/", ended, &said)

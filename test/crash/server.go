@@ -91,13 +91,13 @@ func (p *process) running() error {
 // end waits for the worker, whose server is gone.
 func (p *process) end() error {
 	select {
-	case <-p.ended:
+	case <-p.ended: //nolint:errcheck // a worker may fail once its server is gone
 		return nil
 	case <-time.After(patience):
 		state := p.state()
 		_ = p.cmd.Process.Signal(syscall.SIGQUIT) // for its goroutines
 		select {
-		case <-p.ended:
+		case <-p.ended: //nolint:errcheck // a worker may fail once its server is gone
 		case <-time.After(10 * time.Second):
 			_ = p.cmd.Process.Kill()
 		}

@@ -64,7 +64,7 @@ func (c *copier) refuseEmpty(ctx context.Context, root *dirPair) error {
 	if !c.o.Delete || !c.o.Journal.hasHistory() {
 		return nil
 	}
-	for range root.src.Tree.List(ctx, "") {
+	for range root.src.Tree.List(ctx, "") { //nolint:errcheck // the walk reports it, and deletes nothing then
 		return nil
 	}
 	return fsapi.Errorf(fsapi.Invalid, "%s is empty, so --delete would remove all that it brought: mount it, or leave --delete out",

@@ -45,7 +45,7 @@ func (l *Agent) DialSession(ctx context.Context, readOnly bool) (net.Conn, error
 		return nil, err
 	}
 	near, far := net.Pipe()
-	go l.relay(far, func(context.Context) (net.Conn, error) { return leader, nil }) //nolint:unparam // as relay.Options.Dial has it
+	go l.relay(far, func(context.Context) (net.Conn, error) { return leader, nil })
 	return near, nil
 }
 

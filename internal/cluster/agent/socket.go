@@ -56,7 +56,7 @@ func (l *Agent) handler() http.Handler {
 		mux.Handle(path, own)
 	}
 	leader := httpdoor.WithSmallBodyRead(&httputil.ReverseProxy{
-		Director:      func(r *http.Request) { r.URL.Scheme, r.URL.Host = "http", "home" },
+		Rewrite:       func(p *httputil.ProxyRequest) { p.Out.URL.Scheme, p.Out.URL.Host = "http", "home" },
 		Transport:     &http.Transport{DialContext: dial, DisableCompression: true, IdleConnTimeout: time.Minute},
 		FlushInterval: -1,
 		ErrorLog:      slog.NewLogLogger(l.Log.Handler(), slog.LevelDebug),
