@@ -263,7 +263,7 @@ async function job(route, items, work) {
   /** @type {Parameters<typeof work>[0]} */
   async function send(some, target) {
     const taken = []
-    for (let at = 0; at < some.length; ) {
+    for (let at = 0; at < some.length;) {
       const part = some.slice(at, at + filesPerRequest),
         finished = outcome.succeeded.length + failures.length
       if (part.some(isFolder)) part.length = part.findIndex(isFolder) || 1 // a folder can take long
