@@ -1,8 +1,6 @@
 module github.com/strakefs/strake
 
-go 1.27.0
-
-toolchain go1.27.5
+go 1.27.5
 
 require (
 	github.com/Azure/azure-sdk-for-go/sdk/azcore v1.25.0

@@ -1,8 +1,6 @@
 module github.com/strakefs/strake/tools
 
-go 1.27.0
-
-toolchain go1.27.5
+go 1.27.5
 
 tool github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 

@@ -1,8 +1,6 @@
 module github.com/strakefs/strake/tools/checks
 
-go 1.27.0
-
-toolchain go1.27.5
+go 1.27.5
 
 tool (
 	github.com/rhysd/actionlint/cmd/actionlint

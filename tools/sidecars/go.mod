@@ -1,8 +1,6 @@
 module github.com/strakefs/strake/tools/sidecars
 
-go 1.27.0
-
-toolchain go1.27.5
+go 1.27.5
 
 tool (
 	github.com/kubernetes-csi/external-provisioner/v6/cmd/csi-provisioner

@@ -1,8 +1,6 @@
 module github.com/strakefs/strake/deploy/packages/nfpm
 
-go 1.27.4
-
-toolchain go1.27.5
+go 1.27.5
 
 tool github.com/goreleaser/nfpm/v2/cmd/nfpm
 
