@@ -5,7 +5,8 @@
 //	go run ./test/chaos/repeat DIR
 //
 // puts the changed files and DIR/overlay.json there. Only test binaries are built
-// with it.
+// with it, and with GOEXPERIMENT=nosizespecializedmalloc: otherwise small
+// allocations bypass mallocgc, where goroutines are preempted.
 //
 // It owns: what in the runtime depends on anything but the program. It must not
 // know what is tested. A change that does not fit the runtime there is, of another
@@ -118,8 +119,10 @@ const yieldEvery = 256 << 10
 	c := &mp.chacha8
 	for {
 `},
-	{"rand.go", `	mp.cheaprand = rand()
-`, `	mp.cheaprand = bootstrapRand()
+	{"rand.go", `	mp.cheaprand = uint32(rand())
+	mp.cheaprand64 = rand()
+`, `	mp.cheaprand = uint32(bootstrapRand())
+	mp.cheaprand64 = bootstrapRand()
 `},
 	// Which of a select's cases that are ready is taken.
 	{"select.go", `		j := cheaprandn(uint32(norder + 1))
@@ -201,8 +204,7 @@ const yieldEvery = 256 << 10
 
 // begins reports whether packages' variables are initialized still.
 func begins() bool {
-	c := *(**hchan)(unsafe.Pointer(&main_init_done))
-	return c == nil || c.closed == 0
+	return !mainInitDone.Load()
 }
 
 //go:linkname time_runtimeIsBubbled time.runtimeIsBubbled
@@ -235,11 +237,11 @@ func begins() bool {
 	gcenable()
 `, `	gcenable()
 `},
-	{"proc.go", `	close(main_init_done)
+	{"proc.go", `	close(mainInitDoneChan)
 
 	needUnlock = false
 	unlockOSThread()
-`, `	close(main_init_done)
+`, `	close(mainInitDoneChan)
 `},
 	// Nobody wakes by the clock to give memory back to the operating system: that is
 	// done when some is allocated, if at all.
@@ -259,7 +261,7 @@ func begins() bool {
 		return unsafe.Pointer(&zerobase)
 	}
 
-	if sizeSpecializedMallocEnabled && heapBitsInSpan(size) {
+	if sizeSpecializedMallocEnabled && size < uintptr(len(mallocNoScanTable)) {
 `, `	if size == 0 {
 		return unsafe.Pointer(&zerobase)
 	}
@@ -272,7 +274,7 @@ func begins() bool {
 		}
 	}
 
-	if sizeSpecializedMallocEnabled && heapBitsInSpan(size) {
+	if sizeSpecializedMallocEnabled && size < uintptr(len(mallocNoScanTable)) {
 `},
 	// Which of those that may run runs next: they wait in one queue, in order, but for
 	// those that chance has wait for a turn although they were woken just now. In the
