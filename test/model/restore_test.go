@@ -90,11 +90,10 @@ func restore(w *world, s step, expected damage, lose bool) error {
 	if err != nil {
 		return err
 	}
-	mayReturn := w.kind == cluster && !lose // the dead nodes, until they are removed
-	if mayReturn && s.via != "" && isMount(s.via) {
-		s.via = "rest" // a mount waits for read.outage_wait
+	if w.kind == cluster && !lose && s.via != "" && isMount(s.via) {
+		s.via = "rest" // a mount waits for read.outage_wait, because the dead nodes may return until they are removed
 	}
-	if err := expected.checkReads(w, s.via, mayReturn); err != nil {
+	if err := expected.checkReads(w, s.via); err != nil {
 		return err
 	}
 	if err := writeAgain(w, s.door, expected); err != nil {

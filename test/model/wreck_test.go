@@ -67,17 +67,12 @@ type damage struct {
 	// strays are paths in chunks with a lost segment of which a surviving disk has a part that the record does not list.
 	// A drill ignores that part, but the server adopts it at some time after the loss.
 	strays map[string]bool
-	// mayBegin are paths in chunks whose first bytes may be left, or are a hole, so that a download fails only after it has begun.
-	mayBegin map[string]bool
 }
 
 // prepareLoss brings the store to rest, so that no data moves before the drives are destroyed, and works out
 // the damage from the files on the other disks. A drill and 'drive only' must predict the same.
 func prepareLoss(w *world, dead []drive) (damage, error) {
-	d := damage{
-		drives: dead, chunks: map[string][]string{},
-		lingering: map[string]bool{}, partial: map[string]bool{}, strays: map[string]bool{}, mayBegin: map[string]bool{},
-	}
+	d := damage{drives: dead, chunks: map[string][]string{}, lingering: map[string]bool{}, partial: map[string]bool{}, strays: map[string]bool{}}
 	if err := errors.Join(complete(w, step{}), post(w.front, "/v1/admin/gc", api.GC{})); err != nil {
 		return d, err
 	}
@@ -102,10 +97,6 @@ func prepareLoss(w *world, dead []drive) (damage, error) {
 				}
 			}
 		}
-		startIsLost := slices.ContainsFunc(file.Extents, func(e api.ExplainExtent) bool {
-			return e.Off == 0 && slices.Contains(d.chunks[p], e.Chunk)
-		})
-		d.mayBegin[p] = d.partial[p] || !startIsLost
 	}
 	return d, d.checkPredictions(w)
 }
@@ -177,15 +168,13 @@ func (d damage) addSnapshots(w *world, list api.LostFiles) {
 	files := w.withSnapshots()
 	for _, lost := range list.Files {
 		if f := files[lost.Path]; f != nil && lost.Snapshot != "" {
-			d.chunks[lost.Path], d.mayBegin[lost.Path] = f.chunks, len(f.chunks) > 1 || bytes.HasPrefix(f.data, []byte{0})
+			d.chunks[lost.Path] = f.chunks
 		}
 	}
 }
 
 // checkReads wants the damaged files to fail through the door via, if there is one, and all others to be intact.
-// If the drives may return, it leaves out those in mayBegin: a download that has begun cannot answer 503 any more, and
-// waits for read.outage_wait.
-func (d damage) checkReads(w *world, via string, mayReturn bool) error {
+func (d damage) checkReads(w *world, via string) error {
 	files := w.withSnapshots()
 	for _, p := range sorted(files) {
 		if d.chunks[p] == nil || d.lingering[p] {
@@ -193,9 +182,6 @@ func (d damage) checkReads(w *world, via string, mayReturn bool) error {
 				return err
 			}
 		} else if door := w.doors[via]; door != nil && door.reaches(p) {
-			if mayReturn && d.mayBegin[p] {
-				continue
-			}
 			// A client, or a node that has not restarted, may have the file in its cache, and one in a snapshot may linger.
 			mayRead := isMount(via) || w.kind == cluster || w.files[p] == nil || d.partial[p] || d.strays[p]
 			if data, err := door.read(p); isMissing(err) || err == nil && (!mayRead || !bytes.Equal(data, files[p].data)) {
