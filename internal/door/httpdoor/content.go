@@ -126,6 +126,7 @@ func (h *delayedHeader) WriteHeader(status int) { h.status = status }
 // Write implements http.ResponseWriter.
 func (h *delayedHeader) Write(p []byte) (int, error) {
 	h.send()
+	h.content.responseBegins()
 	return h.ResponseWriter.Write(p)
 }
 
@@ -141,8 +142,11 @@ func (h *delayedHeader) ReadFrom(r io.Reader) (int64, error) {
 	size := h.readSize
 	if l, ok := r.(*io.LimitedReader); ok {
 		size = max(min(size, l.N), 1)
-		if c := h.content; l.R == io.Reader(c) { // one range; several come through a pipe
+		if c := h.content; l.R == io.Reader(c) {
 			c.ctx = vfs.WithReadEnd(c.ctx, c.off+l.N)
+		} else {
+			// Several ranges come through a pipe, from a goroutine that reads the file once it has written a part's header.
+			c.responseBegins()
 		}
 	}
 	return io.CopyBuffer(struct{ io.Writer }{h}, struct{ io.Reader }{r}, make([]byte, size))
@@ -184,8 +188,16 @@ func (c *Content) refill(minSize int) error {
 	if err != nil {
 		return err
 	}
-	c.unread, c.ctx = p, vfs.WithoutRetries(c.ctx) // from now on an error would cut the response
+	c.unread = p
 	return nil
+}
+
+// responseBegins has further reads wait for unavailable storage, because an error would now cut the response. Until then
+// they fail early, so that the client gets a 503.
+func (c *Content) responseBegins() {
+	if vfs.CallerOf(c.ctx).Retries { // only the first call writes, so later ones may overlap a Read
+		c.ctx = vfs.WithoutRetries(c.ctx)
+	}
 }
 
 // Seek implements io.Seeker.

@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"strconv"
 	"testing"
 	"time"
 
@@ -56,5 +58,53 @@ func TestContent(t *testing.T) {
 		if a.reads > 30 {
 			t.Errorf("%q: %d reads", c.asks, a.reads)
 		}
+	}
+}
+
+// unreachableFrom is a file of zeros whose bytes from off on are in an outage. A read that would wait outlasts the outage.
+type unreachableFrom struct {
+	vfs.File
+	off int64
+}
+
+func (f unreachableFrom) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
+	if off+int64(len(p)) > f.off && vfs.CallerOf(ctx).Retries {
+		return 0, fsapi.Codef(fsapi.IO, fsapi.CodeOutage, "the drive is unreachable")
+	}
+	clear(p)
+	return len(p), nil
+}
+
+// TestContentInOutage: a download fails for as long as it can still be answered with 503, and waits afterwards. The name of
+// the file has no extension, so its start is read first, to find its type.
+func TestContentInOutage(t *testing.T) {
+	const size = 1 << 20
+	for _, c := range []struct {
+		name        string
+		unreachable int64
+		asks        string
+		waits       bool
+	}{
+		{"all of it", 0, "", false},
+		{"all but the start", 4096, "", false},
+		{"the range", size / 2, "bytes=600000-", false},
+		{"the end", size / 2, "", true},
+		{"the end of the range", size / 2, "bytes=100-600000", true},
+		{"several ranges", size / 2, "bytes=600000-600100,700000-800000", true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			r, w := httptest.NewRequest(http.MethodGet, "/file", nil), httptest.NewRecorder()
+			if c.asks != "" {
+				r.Header.Set("Range", c.asks)
+			}
+			sent, err := httpdoor.NewContent(vfs.WithRetries(t.Context()), unreachableFrom{off: c.unreachable}, size).Serve(w, r, "file", time.Time{})
+			if !c.waits {
+				if sent || !errors.Is(err, fsapi.CodeOutage) {
+					t.Errorf("sent: %v, error: %v; want the outage, and nothing sent", sent, err)
+				}
+			} else if length := w.Header().Get("Content-Length"); err != nil || length != strconv.Itoa(w.Body.Len()) {
+				t.Errorf("%d of %s bytes: %v", w.Body.Len(), length, err)
+			}
+		})
 	}
 }
