@@ -49,6 +49,16 @@ func (d restDoor) volume() *public.Volume { return d.w.front.library.Volume(d.w.
 
 func (d restDoor) read(p string) ([]byte, error) { return d.volume().ReadFile(context.Background(), p) }
 
+func (d restDoor) readRange(p string, off, size int) ([]byte, error) {
+	header := http.Header{"Range": {fmt.Sprintf("bytes=%d-%d", off, off+size-1)}}
+	resp, err := d.w.front.api.Do(context.Background(), http.MethodGet, client.FilePath("/v1/files", p), url.Values{"volume": {d.w.volumeName}}, header, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	return io.ReadAll(resp.Body)
+}
+
 func (d restDoor) list(dir string) ([]string, error) {
 	return walk(dir, func(dir string) (list []entry, _ error) {
 		for info, err := range d.volume().List(context.Background(), path.Join("/", dir)) {

@@ -90,10 +90,11 @@ func restore(w *world, s step, expected damage, lose bool) error {
 	if err != nil {
 		return err
 	}
-	if w.kind == cluster && !lose && s.via != "" && isMount(s.via) {
-		s.via = "rest" // a mount waits for read.outage_wait, because the dead nodes may return until they are removed
+	mayReturn := w.kind == cluster && !lose // the dead nodes, until they are removed
+	if mayReturn && s.via != "" && isMount(s.via) {
+		s.via = "rest" // a mount waits for read.outage_wait
 	}
-	if err := expected.checkReads(w, s.via); err != nil {
+	if err := expected.checkReads(w, s.via, mayReturn); err != nil {
 		return err
 	}
 	if err := writeAgain(w, s.door, expected); err != nil {

@@ -174,7 +174,8 @@ func (d damage) addSnapshots(w *world, list api.LostFiles) {
 }
 
 // checkReads wants the damaged files to fail through the door via, if there is one, and all others to be intact.
-func (d damage) checkReads(w *world, via string) error {
+// mayReturn says that the server takes the loss for an outage.
+func (d damage) checkReads(w *world, via string, mayReturn bool) error {
 	files := w.withSnapshots()
 	for _, p := range sorted(files) {
 		if d.chunks[p] == nil || d.lingering[p] {
@@ -184,12 +185,39 @@ func (d damage) checkReads(w *world, via string) error {
 		} else if door := w.doors[via]; door != nil && door.reaches(p) {
 			// A client, or a node that has not restarted, may have the file in its cache, and one in a snapshot may linger.
 			mayRead := isMount(via) || w.kind == cluster || w.files[p] == nil || d.partial[p] || d.strays[p]
-			if data, err := door.read(p); isMissing(err) || err == nil && (!mayRead || !bytes.Equal(data, files[p].data)) {
+			read := door.read
+			if mayReturn {
+				read = func(p string) ([]byte, error) { return readInOutage(w, door, p, files[p].data) }
+			}
+			data, err := read(p)
+			if _, ok := errors.AsType[*violation](err); ok {
+				return err
+			}
+			if isMissing(err) || err == nil && (!mayRead || !bytes.Equal(data, files[p].data)) {
 				return violated("lost", "%s is lost with %v, but %s reads %s (%v)", p, driveNames(d.drives), via, difference(data, files[p].data), err)
 			}
 		}
 	}
 	return nil
+}
+
+// readInOutage reads a file of which some part may be unreachable. A download that has begun cannot answer 503 any more, and
+// waits for read.outage_wait. So a file whose start can be read is read in ranges, each of which must come or fail at once.
+func readInOutage(w *world, door door, p string, want []byte) (data []byte, _ error) {
+	const firstRead = 32 << 10 // the least that a door reads before it answers
+	for len(data) < len(want) {
+		part, err := restDoor{w}.readRange(p, len(data), firstRead)
+		switch {
+		case err != nil && data == nil:
+			return door.read(p)
+		case err != nil:
+			return data, err
+		}
+		if data = append(data, part...); len(part) == 0 || !bytes.HasPrefix(want, data) {
+			return nil, violated("lost", "the ranges of the lost file %s read %s", p, difference(data, want))
+		}
+	}
+	return data, nil
 }
 
 // drill returns the files that a drill would lose with some drives.
