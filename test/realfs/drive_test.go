@@ -204,7 +204,7 @@ func TestLockOutlivesOutage(t *testing.T) {
 	share := newSSHFS(t)
 	d := newDrive(t, share)
 	lockAfterOutage(share, d, func() {})
-	if _, err := dir.Open(dir.Options{Path: share.drive}); !errors.Is(err, fsapi.Busy) || !strings.Contains(err.Error(), "delete "+share.drive) {
+	if _, err := dir.Open(dir.Options{Path: share.drive}); !errors.Is(err, fsapi.Busy) || !strings.Contains(err.Error(), "rename "+share.drive) {
 		t.Errorf("a new process cannot know whose lock it is, but gets: %v", err)
 	}
 	must(t, putFilm(ctx, d, "seg/00/next"))

@@ -6,11 +6,16 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
+	"github.com/strakefs/strake/internal/backend/drive/dir"
+	"github.com/strakefs/strake/internal/core/osfs"
 	"github.com/strakefs/strake/test/harness"
 	"github.com/strakefs/strake/test/vm"
 )
@@ -70,7 +75,35 @@ func TestShares(t *testing.T) {
 	}
 }
 
-var inGuest = flag.String("guest", "^Test(Conformance|Drive|Life)$", "the tests that TestShares runs on each share")
+// A file server keeps the lock and the open files of a connection whose end it has missed. A second mount stands in for that connection.
+func TestLeakedLock(t *testing.T) {
+	share, ok := shareOfGuest()
+	if !ok {
+		t.Skip("TestShares runs it")
+	}
+	on, other, ctx := share.make(t), share.make(t), t.Context()
+	d := newDrive(t, on)
+	must(t, putFilm(ctx, d, blob))
+	must(t, unix.Unmount(on.at, unix.MNT_DETACH))
+	expectOutage(t, d)
+	private := dir.Private(other.at + "/" + filepath.Base(on.at))
+	var leaked io.Closer
+	harness.Eventually(t, "the drive has let go of its lock", func() (err error) {
+		leaked, err = osfs.OS{}.Lock(private + "/lock")
+		return err
+	})
+	defer leaked.Close()
+	unfinished, err := os.Create(private + "/tmp/unfinished")
+	must(t, err)
+	defer unfinished.Close()
+	remount(t, on)
+	must(t, putFilm(ctx, d, "seg/00/late"))
+	if !dir.Locked(osfs.OS{}, on.drive) {
+		t.Error("the drive is not locked again")
+	}
+}
+
+var inGuest = flag.String("guest", "^Test(Conformance|Drive|LeakedLock|Life)$", "the tests that TestShares runs on each share")
 
 func serveNFS(t *testing.T, n *vm.Net) {
 	home := tempDir(t)

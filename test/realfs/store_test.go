@@ -116,6 +116,20 @@ func (s *server) addFile() error {
 	return err
 }
 
+// awaitWrite adds a file after an outage. A write waits for its drive without limit, so the test sets one, and shows what it waits for.
+func (s *server) awaitWrite() {
+	s.t.Helper()
+	done := make(chan error, 1)
+	go func() { done <- s.addFile() }()
+	select {
+	case err := <-done:
+		must(s.t, err)
+	case <-time.After(harness.Timeout):
+		st, err := s.status()
+		s.t.Fatalf("a write still waits after the outage: %q %+v (%v)", st.Problems, st.Drives, err)
+	}
+}
+
 func (s *server) readFile(n int64) error {
 	got, err := s.volume.ReadFile(s.t.Context(), fmt.Sprint("f", n))
 	if err == nil && !bytes.Equal(got, content(n)) {
@@ -150,7 +164,7 @@ func TestLife(t *testing.T) {
 				s.awaitAbsent(d)
 			}
 			o.end(t, d)
-			must(t, s.addFile())
+			s.awaitWrite()
 			s.awaitHealth()
 			s.checkAll()
 		}

@@ -2,6 +2,7 @@ package dir
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"io"
 	"maps"
@@ -78,13 +79,14 @@ func (d *Drive) beginSession(admit func() error) error {
 func (d *Drive) errLocked() error {
 	advice := ""
 	if d.traits().Shared { // see breakOwnLock
-		advice = ". If no machine uses it, the file server has kept the lock through an outage: delete " + d.private(lockFile)
+		advice = ". If no machine uses it, the file server has kept the lock through an outage: rename " + d.private(lockFile)
 	}
 	return fsapi.Errorf(fsapi.Busy, "drive %s in %s is in use by another process%s", d.info.ID, d.opts.Path, advice)
 }
 
 // breakOwnLock removes a lock file that is still locked by an earlier session, and reports whether it did. A soft NFS mount drops
-// the unlock that it cannot deliver, and the file server then keeps the lock for as long as this machine has any mount of it.
+// the unlock that it cannot deliver, and the file server then keeps the lock for as long as this machine has any mount of it. An
+// SMB server keeps it until it notices that the old connection is dead.
 // REQUIRES d.sessionMu, and no session.
 func (d *Drive) breakOwnLock(ctx context.Context) bool {
 	if !d.traits().Shared {
@@ -95,7 +97,13 @@ func (d *Drive) breakOwnLock(ctx context.Context) bool {
 	if stillOwner := d.ownership != nil && d.ownership.Verify(ctx, 0) == nil; !stillOwner {
 		return false
 	}
-	return d.fs.Remove(d.private(lockFile)) == nil
+	// SMB removes a file only at its last close, and until then refuses to create its name. So the name is freed first.
+	aside := d.private(lockFile + "-" + rand.Text())
+	if osfs.Rename(d.fs, d.private(lockFile), aside) != nil {
+		return false
+	}
+	_ = d.fs.Remove(aside) // it is empty, and nothing reads it
+	return true
 }
 
 // closeTimeout is how long a mount that hangs can delay the use of its successor.
