@@ -112,8 +112,18 @@ func survive(t *testing.T, d *dir.Drive, on *disk, o outage) {
 	}
 	must(t, putFilm(ctx, d, "seg/00/"+o.name))
 	must(t, readFilm(drive.Uncached(ctx), d, "seg/00/"+o.name))
-	if !dir.Locked(osfs.OS{}, on.drive) {
-		t.Errorf("%s: the drive is not locked again", o.name)
+	expectLocked(t, on, o.name)
+}
+
+// expectLocked requires that the drive holds its lock. Unlike dir.Locked, it tells a free lock from an open that has failed.
+func expectLocked(t *testing.T, on *disk, after string) {
+	t.Helper()
+	lock, err := osfs.OS{}.Lock(dir.Private(on.drive) + "/lock")
+	if err == nil {
+		must(t, lock.Close())
+	}
+	if !errors.Is(err, unix.EWOULDBLOCK) {
+		t.Errorf("%s: the drive is not locked again: a second lock returns %v", after, err)
 	}
 }
 
@@ -208,9 +218,7 @@ func TestLockOutlivesOutage(t *testing.T) {
 		t.Errorf("a new process cannot know whose lock it is, but gets: %v", err)
 	}
 	must(t, putFilm(ctx, d, "seg/00/next"))
-	if !dir.Locked(osfs.OS{}, share.drive) {
-		t.Error("the drive is not locked again")
-	}
+	expectLocked(t, share, "a leaked lock")
 
 	taken := newSSHFS(t)
 	d = newDrive(t, taken)

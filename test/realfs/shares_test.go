@@ -98,9 +98,7 @@ func TestLeakedLock(t *testing.T) {
 	defer unfinished.Close()
 	remount(t, on)
 	must(t, putFilm(ctx, d, "seg/00/late"))
-	if !dir.Locked(osfs.OS{}, on.drive) {
-		t.Error("the drive is not locked again")
-	}
+	expectLocked(t, on, "a leaked lock")
 }
 
 var inGuest = flag.String("guest", "^Test(Conformance|Drive|LeakedLock|Life)$", "the tests that TestShares runs on each share")
@@ -114,6 +112,9 @@ func serveNFS(t *testing.T, n *vm.Net) {
 
 func serveSMB(t *testing.T, n *vm.Net) {
 	home, config := tempDir(t), "[global]\nmap to guest = bad user\nguest account = root\n"
+	// The guest keeps its old mounts, and they reconnect. Samba would take that for a further channel, keep the files and leases
+	// that the client has forgotten, and refuse other opens of them with a sharing violation.
+	config += "server multi channel support = no\n"
 	for _, key := range []string{"private dir", "lock directory", "state directory", "cache directory", "pid directory", "ncalrpc dir"} {
 		config += key + " = " + home + "\n"
 	}
