@@ -38,10 +38,11 @@ func TestNodeCutOffFromGroup(t *testing.T) {
 		return ""
 	})
 	third := all[slices.IndexFunc(all, func(m *machine) bool { return m != first && m != second })]
-	probe := func(m *machine, want string) {
+	const readyz = "http://localhost:7420/readyz"
+	probe := func(m *machine, want string, via ...string) {
 		t.Helper()
 		n.until(m.host+" answers "+want, func() string {
-			if out, err := m.curl("http://localhost:7420/readyz"); !strings.Contains(out, want) {
+			if out, err := m.curl(append(via, readyz)...); !strings.Contains(out, want) {
 				return fmt.Sprint("it says: ", out, err)
 			}
 			return ""
@@ -49,7 +50,11 @@ func TestNodeCutOffFromGroup(t *testing.T) {
 	}
 	first.ns.IP("route add unreachable " + second.address)
 	probe(first, "cut off from the leader of group 1")
-	probe(second, "not ready")
+	// Once its lease has run out, this node answers only on its socket: a client of its port waits for a leader.
+	probe(second, "not ready", "--unix-socket", datadir.Layout{Path: second.data}.Socket())
+	if out, err := second.curl("--fail", "--max-time", "2", readyz); err == nil {
+		t.Errorf("the port of %s answers %q", second.host, out)
+	}
 	probe(third, "ready\n")
 	n.until("status blames the network", func() string {
 		s, err := get[api.Status](first.in(1), "/v1/cluster/status")
