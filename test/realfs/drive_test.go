@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"strings"
@@ -122,7 +123,8 @@ func expectLocked(t *testing.T, on *disk, after string) {
 	if err == nil {
 		must(t, lock.Close())
 	}
-	if !errors.Is(err, unix.EWOULDBLOCK) {
+	// On SMB, an open that a reconnect interrupts fails with the same errno.
+	if failed, ok := errors.AsType[*fs.PathError](err); !ok || failed.Op != "lock" || !errors.Is(err, unix.EWOULDBLOCK) {
 		t.Errorf("%s: the drive is not locked again: a second lock returns %v", after, err)
 	}
 }
