@@ -177,7 +177,7 @@ type Drive struct {
 	closed   bool
 	calls    int                // number of running calls
 	idle     chan struct{}      // closed when the last call ends after Close
-	commits  map[string]*commit // running commits, by blob name
+	changes  map[string]*change // running changes, by blob name
 	unsynced map[string]bool    // names that could be neither synced nor removed; hidden until the next session
 	synced   map[string]bool    // directories whose names are durable
 	writers  map[*writer]struct{}
@@ -224,7 +224,7 @@ func Open(o Options) (*Drive, error) {
 
 		buffers: make(chan []byte, 8), idle: make(chan struct{}),
 		ownPrefix: besidePrefix + rand.Text()[:8],
-		commits:   map[string]*commit{}, unsynced: map[string]bool{}, synced: map[string]bool{}, writers: map[*writer]struct{}{},
+		changes:   map[string]*change{}, unsynced: map[string]bool{}, synced: map[string]bool{}, writers: map[*writer]struct{}{},
 	}
 	d.links.Store(true)
 	d.knownTraits.Store(traits)

@@ -15,9 +15,9 @@ import (
 	"github.com/strakefs/strake/internal/core/osfs"
 )
 
-// commit is an exclusive claim on a blob's name while the blob is being published.
-type commit struct {
-	done   chan struct{} // closed by endCommit
+// change is an exclusive claim on a blob's name while the blob is being published, replaced or deleted.
+type change struct {
+	done   chan struct{} // closed by endChange
 	hidden bool          // the name may exist but is not durable; set by the committer under Drive.mu
 }
 
@@ -28,7 +28,7 @@ func (d *Drive) publish(ctx context.Context, temp, name string) error {
 	if err != nil {
 		return d.wrapError(err, "commit", name)
 	}
-	defer d.endCommit(name, c)
+	defer d.endChange(name, c)
 	dir := path.Dir(name)
 	if err = d.ensureDurableDir(dir); err != nil {
 		return d.wrapError(missingDirAsIO(err), "commit", name)
@@ -81,7 +81,7 @@ func (d *Drive) publishOver(ctx context.Context, temp, name string, size int64) 
 	if err != nil {
 		return d.wrapError(err, "commit", name)
 	}
-	defer d.endCommit(name, c)
+	defer d.endChange(name, c)
 	if err := d.verifyOwner(ctx, 0, "commit", name); err != nil {
 		return err
 	}
@@ -103,18 +103,34 @@ func (d *Drive) retract(name string) {
 	d.unsynced[name] = true
 }
 
-// beginCommit waits for any other commit of name, and excludes further ones until endCommit.
-func (d *Drive) beginCommit(ctx context.Context, name string) (*commit, error) {
+// beginCommit is beginChange for a new blob.
+func (d *Drive) beginCommit(ctx context.Context, name string) (*change, error) {
+	c, err := d.beginChange(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	if d.hidden(name) {
+		d.endChange(name, c)
+		return nil, fsapi.Errorf(fsapi.IO, "an earlier commit failed halfway; open the drive again")
+	}
+	return c, nil
+}
+
+// beginChange waits for any other change of name, and excludes further ones until endChange. It fails if ctx has ended.
+//
+// A caller on another node does not wait for a call that it has given up, so its next call may arrive first or meanwhile.
+// The abandoned one must then finish before that one, or not take place.
+func (d *Drive) beginChange(ctx context.Context, name string) (*change, error) {
 	for {
 		d.mu.Lock()
-		if d.unsynced[name] {
+		if err := ctx.Err(); err != nil {
 			d.mu.Unlock()
-			return nil, fsapi.Errorf(fsapi.IO, "an earlier commit failed halfway; open the drive again")
+			return nil, err
 		}
-		other := d.commits[name]
+		other := d.changes[name]
 		if other == nil {
-			c := &commit{done: make(chan struct{})}
-			d.commits[name] = c
+			c := &change{done: make(chan struct{})}
+			d.changes[name] = c
 			d.mu.Unlock()
 			return c, nil
 		}
@@ -122,21 +138,20 @@ func (d *Drive) beginCommit(ctx context.Context, name string) (*commit, error) {
 		select {
 		case <-other.done:
 		case <-ctx.Done():
-			return nil, ctx.Err()
 		}
 	}
 }
 
-func (d *Drive) endCommit(name string, c *commit) {
+func (d *Drive) endChange(name string, c *change) {
 	d.mu.Lock()
-	delete(d.commits, name)
+	delete(d.changes, name)
 	d.mu.Unlock()
 	close(c.done)
 }
 
 // link hides name from readers and links temp to it, or returns fs.ErrExist. link(2) never overwrites. Without
 // hard links it falls back to rename, and only beginCommit and the Stat prevent an overwrite.
-func (d *Drive) link(temp, name string, c *commit) error {
+func (d *Drive) link(temp, name string, c *change) error {
 	if _, err := d.fs.Stat(d.file(name)); err == nil {
 		return fs.ErrExist
 	} else if !errors.Is(err, fs.ErrNotExist) {
@@ -211,11 +226,15 @@ func (d *Drive) Replace(ctx context.Context, name string, data []byte) error {
 		return fsapi.Errorf(fsapi.TooBig, "drive %s: replace %s: %d bytes, want at most %d",
 			d.info.Label(), name, len(data), drive.MaxReplace)
 	}
+	c, err := d.beginChange(ctx, name)
+	if err != nil {
+		return d.wrapError(err, "replace", name)
+	}
+	defer d.endChange(name, c)
 	if err := d.verifyOwner(ctx, 0, "replace", name); err != nil {
 		return err
 	}
-	err := d.markDirty()
-	if err == nil {
+	if err = d.markDirty(); err == nil {
 		err = d.replace(ctx, name, data)
 	}
 	if err != nil {

@@ -151,7 +151,7 @@ func (d *Drive) lockName(name string, write bool) (unlock func()) {
 func (d *Drive) hidden(name string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	c := d.commits[name]
+	c := d.changes[name]
 	return c != nil && c.hidden || d.unsynced[name]
 }
 
@@ -299,11 +299,15 @@ func (d *Drive) Delete(ctx context.Context, name string) error {
 		return err
 	}
 	defer d.leave()
+	c, err := d.beginChange(ctx, name)
+	if err != nil {
+		return d.wrapError(err, "delete", name)
+	}
+	defer d.endChange(name, c)
 	if err := d.verifyOwner(ctx, 0, "delete", name); err != nil {
 		return err
 	}
-	err := d.remove(name)
-	if err == nil {
+	if err = d.remove(name); err == nil {
 		err = d.fs.SyncDir(path.Dir(d.file(name)))
 	}
 	if err != nil {
@@ -312,7 +316,7 @@ func (d *Drive) Delete(ctx context.Context, name string) error {
 	return nil
 }
 
-// remove unlinks a blob. The caller must sync its directory.
+// remove unlinks a blob. The caller must sync its directory. REQUIRES beginChange.
 func (d *Drive) remove(name string) error {
 	info, err := d.statBlob(name)
 	switch {
@@ -346,10 +350,12 @@ func (d *Drive) DeleteMany(ctx context.Context, names []string) error {
 		if err := drive.CheckName(name); err != nil {
 			return fsapi.Wrap(fsapi.Invalid, err, "drive "+d.info.Label()+": delete")
 		}
-		if err := ctx.Err(); err != nil {
+		c, err := d.beginChange(ctx, name)
+		if err != nil {
 			return d.wrapError(err, "delete", name)
 		}
-		err := d.remove(name)
+		err = d.remove(name)
+		d.endChange(name, c)
 		if err != nil && !osfs.Absent(err) {
 			return d.wrapError(err, "delete", name)
 		}

@@ -37,6 +37,7 @@ func must(t testing.TB, err error) {
 // machine is another machine with one drive, which can be started anew.
 type machine struct {
 	t     testing.TB
+	fs    osfs.FS
 	dir   string
 	clock clock.Clock
 
@@ -49,7 +50,12 @@ type machine struct {
 
 func newMachine(t testing.TB) *machine {
 	t.Helper()
-	m := &machine{t: t, dir: t.TempDir(), clock: clock.Real}
+	return newMachineOn(t, osfs.OS{})
+}
+
+func newMachineOn(t testing.TB, fsys osfs.FS) *machine {
+	t.Helper()
+	m := &machine{t: t, fs: fsys, dir: t.TempDir(), clock: clock.Real}
 	must(t, dir.Init(osfs.OS{}, m.disk(), dir.Identity{ID: testID, Created: time.Unix(1_700_000_000, 0)}))
 	m.start()
 	t.Cleanup(func() { m.stop(true) })
@@ -59,7 +65,7 @@ func newMachine(t testing.TB) *machine {
 func (m *machine) disk() string { return filepath.Join(m.dir, "disk") }
 
 func (m *machine) start() {
-	m.lender = remote.NewServer(remote.ServerOptions{FS: osfs.OS{}, FallbackTermDir: filepath.Join(m.dir, "terms"), Clock: m.clock})
+	m.lender = remote.NewServer(remote.ServerOptions{FS: m.fs, FallbackTermDir: filepath.Join(m.dir, "terms"), Clock: m.clock})
 	m.lender.SetOffers([]remote.Offer{{ID: testID, Name: "one", Path: m.disk()}})
 	m.away = false
 }
