@@ -112,9 +112,9 @@ func serveNFS(t *testing.T, n *vm.Net) {
 
 func serveSMB(t *testing.T, n *vm.Net) {
 	home, config := tempDir(t), "[global]\nmap to guest = bad user\nguest account = root\n"
-	// The guest keeps its old mounts, and they reconnect. Samba would take that for a further channel, keep the files and leases
-	// that the client has forgotten, and refuse other opens of them with a sharing violation.
-	config += "server multi channel support = no\n"
+	// The server gives a silent connection up after 5 s, before the client does (three times echo_interval). Otherwise Samba keeps
+	// its files and leases for two hours, and the outage goes on: opens of them wait for 70 s, or get a sharing violation.
+	config += "socket options = TCP_NODELAY TCP_KEEPIDLE=1 TCP_KEEPINTVL=1 TCP_KEEPCNT=4\n"
 	for _, key := range []string{"private dir", "lock directory", "state directory", "cache directory", "pid directory", "ncalrpc dir"} {
 		config += key + " = " + home + "\n"
 	}
