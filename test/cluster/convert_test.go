@@ -185,6 +185,11 @@ func TestOtherVersionRestored(t *testing.T) {
 			}
 			grow()
 			if grows == "before" {
+				// New drives start this job, and the older version would not retry it if the upgrade made it fail.
+				for _, m := range all[1:] {
+					one.in(1).prints(m.host+"/main", "drive", "list")
+				}
+				one.in(1).run("job", "start", "--wait", "spread")
 				upgrade()
 			}
 			s.converted(all...)
