@@ -38,7 +38,7 @@ func TestPowerCut(t *testing.T) {
 	total := 0
 	for seed := *flagSeed; seed < *flagSeed+uint64(runs); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			deadline(t, 5*time.Minute)
+			progress := deadline(t, 5*time.Minute)
 			h, err := play(t.Context(), seed, pointsEach, nil)
 			if err != nil {
 				t.Errorf("before any crash: %v\n%s", err, repeat(seed))
@@ -47,6 +47,7 @@ func TestPowerCut(t *testing.T) {
 				return
 			}
 			for i := range h.points {
+				progress()
 				p := &h.points[i]
 				total++
 				if err := h.judge(t.Context(), p); err != nil {

@@ -10,13 +10,14 @@ import (
 	"github.com/strakefs/strake/test/harness"
 )
 
-// deadline ends the program, with all goroutines, where a test hangs.
-func deadline(t *testing.T, d time.Duration) {
+// deadline ends the program, with all goroutines, where a test hangs: when d has passed without a call of progress.
+func deadline(t *testing.T, d time.Duration) (progress func()) {
 	timer := time.AfterFunc(d, func() {
 		buf := make([]byte, 1<<20)
 		panic(fmt.Sprintf("%s hangs:\n%s", t.Name(), buf[:runtime.Stack(buf, true)]))
 	})
 	t.Cleanup(func() { timer.Stop() })
+	return func() { timer.Reset(d) }
 }
 
 // TestDriveFaults lets calls of drives fail, in turns, with power cuts on the
@@ -48,7 +49,7 @@ func testFaults(t *testing.T, test string, places []string, short, campaign int)
 			for seed := *flagSeed; seed < *flagSeed+uint64(runs); seed++ {
 				name := fmt.Sprintf("%s-%s-%d", map[syscall.Errno]string{syscall.EIO: "EIO", syscall.ENOSPC: "ENOSPC"}[errno], where, seed)
 				t.Run(name, func(t *testing.T) {
-					deadline(t, 5*time.Minute)
+					progress := deadline(t, 5*time.Minute)
 					again := fmt.Sprintf("\nrepeat with\n\tgo test ./test/crash -run '^%s$/^%s$' -seed %d -histories 1 -count 20 -failfast", test, name, seed)
 					f := newFaults(seed, errno, where)
 					h, err := play(t.Context(), seed, 4, f)
@@ -61,6 +62,7 @@ func testFaults(t *testing.T, test string, places []string, short, campaign int)
 					}
 					h.options.WrapDrive = nil
 					for i := range h.points {
+						progress()
 						if err := h.judge(t.Context(), &h.points[i]); err != nil {
 							t.Errorf("crash %d: %v%s", i, err, again)
 						}
