@@ -9,6 +9,7 @@ import (
 	"github.com/strakefs/strake/internal/backend/blob"
 	"github.com/strakefs/strake/internal/backend/meta"
 	"github.com/strakefs/strake/internal/core/fsapi"
+	"github.com/strakefs/strake/internal/core/tolerance"
 )
 
 // CollectReport is the result of Collect.
@@ -253,7 +254,44 @@ func withUnreadableHint(err error) error {
 	return fsapi.Errorf(fsapi.KindOf(err), "%w ('strake gc --unreadable' deletes it, if nothing in all metadata refers to it)", err)
 }
 
+// deleteUnmovable deletes condemned segments that cannot be read, and so cannot be moved off the drive from. It keeps and
+// counts those of which a complete point needs a copy on other drives, since these may only be away (D34).
+func (gc *collector) deleteUnmovable(ctx context.Context, from fsapi.DriveID, ids []fsapi.SegmentID) (forPoint int, err error) {
+	if len(ids) == 0 {
+		return 0, nil
+	}
+	unlock, err := gc.mu.lock(ctx)
+	if err != nil {
+		return 0, err
+	}
+	defer unlock()
+	if err := gc.points.step(ctx); err != nil {
+		return 0, err
+	}
+	var r CollectReport
+	for _, id := range ids {
+		s, _, err := gc.o.Meta.SegmentState(ctx, id)
+		if errors.Is(err, fsapi.NotExist) {
+			continue // Collect has deleted it meanwhile
+		}
+		if err != nil {
+			return 0, err
+		}
+		kept := gc.keptForPoints(&s.Segment)
+		mayReturn := func(c fsapi.Placement) bool {
+			return slices.Contains(kept, c.Tier) && tolerance.Spare(&c, tolerance.Without(from)) >= 0
+		}
+		if slices.ContainsFunc(s.Copies, mayReturn) {
+			forPoint++
+			continue
+		}
+		r.unreadable = append(r.unreadable, s.Segment)
+	}
+	return forPoint, gc.deleteUnreadableSegments(ctx, &r)
+}
+
 // deleteUnreadableSegments deletes the segments in r.unreadable to which a full metadata scan finds no reference.
+// REQUIRES gc.mu.
 func (gc *collector) deleteUnreadableSegments(ctx context.Context, r *CollectReport) error {
 	if len(r.unreadable) == 0 {
 		return nil
@@ -280,7 +318,7 @@ func (gc *collector) deleteUnreadableSegments(ctx context.Context, r *CollectRep
 }
 
 // deleteSegment deletes a condemned segment unless one of chunks is still located in it. Once the record is deleted, it
-// continues despite cancellation so as not to leave orphans.
+// continues despite cancellation so as not to leave orphans. REQUIRES gc.mu.
 func (gc *collector) deleteSegment(ctx context.Context, s fsapi.Segment, chunks []fsapi.ChunkID, r *CollectReport) error {
 	quarantined, err := gc.quarantineIfHeld(ctx, &s)
 	if err != nil {

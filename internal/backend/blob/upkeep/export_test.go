@@ -84,3 +84,6 @@ func (u *Upkeep) SetTakenOver() {
 
 // AwaitScheduler waits for a pass of the scheduler that begins after the call.
 func (u *Upkeep) AwaitScheduler(ctx context.Context) error { return NewBarrier(u).awaitScheduler(ctx) }
+
+// CollectorIsLocked reports whether anybody holds the collector's mutex.
+func (u *Upkeep) CollectorIsLocked() bool { return len(u.collector.mu) > 0 }

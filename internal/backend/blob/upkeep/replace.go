@@ -61,7 +61,8 @@ func (mg *migrator) runReplace(ctx context.Context, t *job.Task) error {
 		if pass < passRest {
 			continue // the next pass retries failures
 		}
-		if err := mg.collector.deleteUnreadableSegments(ctx, &CollectReport{unreadable: r.dead}); err != nil {
+		forPoint, err := mg.collector.deleteUnmovable(ctx, from, r.dead)
+		if err != nil {
 			return err
 		}
 		if n := r.lost.Load(); n > 0 {
@@ -73,6 +74,13 @@ func (mg *migrator) runReplace(ctx context.Context, t *job.Task) error {
 		}
 		if fullPass && r.found.Load() == 0 {
 			return mg.finishReplace(ctx, t, from, to)
+		}
+		if forPoint > 0 {
+			why := fsapi.Errorf(fsapi.Busy, "%d segments of the last complete state cannot be read now: see 'strake drive list'", forPoint)
+			if err := mg.postponeJob(ctx, t, why); err != nil {
+				return err
+			}
+			t.SetNote("")
 		}
 	}
 }
@@ -117,7 +125,7 @@ type replacePass struct {
 	lost     atomic.Int64 // of these, the ones that cannot be read
 
 	mu   sync.Mutex
-	dead []fsapi.Segment // unreadable segments without live data; guarded by mu
+	dead []fsapi.SegmentID // unreadable segments without live data; guarded by mu
 }
 
 // moveSegment moves a segment's parts off the old drive. It also moves condemned segments, whose records would
@@ -174,6 +182,6 @@ func (r *replacePass) noteUnreadable(ctx context.Context, s *meta.SegmentUse) (b
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.dead = append(r.dead, s.Segment)
+	r.dead = append(r.dead, s.ID)
 	return true, nil
 }
