@@ -31,17 +31,16 @@ func TestReplaceExcludesTheCollector(t *testing.T) {
 	r.by = map[fsapi.DriveID]fsapi.DriveID{dead.Info().ID: fresh.Info().ID}
 	r.state(dead, drive.Offline)
 	r.state(other, drive.Offline)
-	var asked atomic.Bool
-	r.up.SetMustKeep(func(*fsapi.Segment) bool { // the last question before a part is deleted
-		asked.Store(true)
+	var dropped atomic.Bool
+	r.meta.dropping = func() {
+		dropped.Store(true)
 		if !r.up.CollectorIsLocked() {
-			t.Error("a part is deleted without the collector's mutex")
+			t.Error("a segment is dropped without the collector's mutex")
 		}
-		return false
-	})
+	}
 	r.mustJob(upkeep.JobReplace, dead.Info().ID.String(), fresh.Info().ID.String())
-	if !asked.Load() || r.on(other) != 0 {
-		t.Errorf("the segment was not deleted: asked %v, %d parts on record", asked.Load(), r.on(other))
+	if !dropped.Load() || r.on(other) != 0 {
+		t.Errorf("the segment was not deleted: dropped %v, %d parts on record", dropped.Load(), r.on(other))
 	}
 }
 

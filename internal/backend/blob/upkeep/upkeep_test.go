@@ -41,6 +41,7 @@ type guard struct {
 
 	hide       bool       // segments have no records: damaged metadata
 	before     func()     // each change of a segment
+	dropping   func()     // before each DropSegment
 	relocating func()     // before each Relocate
 	relocated  func()     // after each Relocate
 	point      func()     // before and after each call that a step on one segment makes
@@ -113,6 +114,9 @@ func (g *guard) PendingOf(ctx context.Context, id fsapi.SegmentID) (meta.Pending
 }
 
 func (g *guard) DropSegment(ctx context.Context, id fsapi.SegmentID, chunks []fsapi.ChunkID) error {
+	if g.dropping != nil {
+		g.dropping()
+	}
 	g.change(id)
 	g.at()
 	defer g.at()
