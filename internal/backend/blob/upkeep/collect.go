@@ -255,7 +255,8 @@ func withUnreadableHint(err error) error {
 }
 
 // deleteUnmovable deletes condemned segments that cannot be read, and so cannot be moved off the drive from. It keeps and
-// counts those of which a complete point needs a copy on other drives, since these may only be away (D34).
+// counts those of which a complete point needs a copy on other drives, since these may be away, or only partly damaged (D34).
+// It returns fsapi.Corrupt if the metadata still refers to one.
 func (gc *collector) deleteUnmovable(ctx context.Context, from fsapi.DriveID, ids []fsapi.SegmentID) (forPoint int, err error) {
 	if len(ids) == 0 {
 		return 0, nil
@@ -265,10 +266,8 @@ func (gc *collector) deleteUnmovable(ctx context.Context, from fsapi.DriveID, id
 		return 0, err
 	}
 	defer unlock()
-	if err := gc.points.step(ctx); err != nil {
-		return 0, err
-	}
-	var r CollectReport
+	var dead []fsapi.Segment
+	var deadAt meta.Seq
 	for _, id := range ids {
 		s, _, err := gc.o.Meta.SegmentState(ctx, id)
 		if errors.Is(err, fsapi.NotExist) {
@@ -277,17 +276,34 @@ func (gc *collector) deleteUnmovable(ctx context.Context, from fsapi.DriveID, id
 		if err != nil {
 			return 0, err
 		}
-		kept := gc.keptForPoints(&s.Segment)
-		mayReturn := func(c fsapi.Placement) bool {
+		dead = append(dead, s.Segment)
+		deadAt = max(deadAt, meta.Seq(gc.lag.note(meta.SegmentUse{Segment: s.Segment})))
+	}
+	// Collect would never do this for a damaged segment: each attempt to move it restarts its delay.
+	if err := gc.hurryPoints(ctx, deadAt); err != nil {
+		return 0, err
+	}
+	var r CollectReport
+	for _, s := range dead {
+		kept := gc.keptForPoints(&s)
+		mayBeRead := func(c fsapi.Placement) bool {
 			return slices.Contains(kept, c.Tier) && tolerance.Spare(&c, tolerance.Without(from)) >= 0
 		}
-		if slices.ContainsFunc(s.Copies, mayReturn) {
+		if slices.ContainsFunc(s.Copies, mayBeRead) {
 			forPoint++
 			continue
 		}
-		r.unreadable = append(r.unreadable, s.Segment)
+		r.unreadable = append(r.unreadable, s)
 	}
-	return forPoint, gc.deleteUnreadableSegments(ctx, &r)
+	if err := gc.deleteUnreadableSegments(ctx, &r); err != nil {
+		return 0, err
+	}
+	for _, skipped := range r.Skipped {
+		if errors.Is(skipped.Err, fsapi.Corrupt) { // another pass would find the same
+			return 0, fsapi.Wrap(fsapi.Corrupt, skipped.Err, "segment "+skipped.Segment.String())
+		}
+	}
+	return forPoint, nil
 }
 
 // deleteUnreadableSegments deletes the segments in r.unreadable to which a full metadata scan finds no reference.

@@ -62,6 +62,7 @@ func (mg *migrator) runReplace(ctx context.Context, t *job.Task) error {
 			continue // the next pass retries failures
 		}
 		forPoint, err := mg.collector.deleteUnmovable(ctx, from, r.dead)
+		t.SetNote("") // of the last wait
 		if err != nil {
 			return err
 		}
@@ -80,7 +81,6 @@ func (mg *migrator) runReplace(ctx context.Context, t *job.Task) error {
 			if err := mg.postponeJob(ctx, t, why); err != nil {
 				return err
 			}
-			t.SetNote("")
 		}
 	}
 }
@@ -183,5 +183,5 @@ func (r *replacePass) noteUnreadable(ctx context.Context, s *meta.SegmentUse) (b
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.dead = append(r.dead, s.ID)
-	return true, nil
+	return false, nil // it is no progress: it may stay for many passes
 }
