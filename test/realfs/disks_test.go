@@ -4,6 +4,7 @@ package realfs
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -150,16 +151,30 @@ func betweenRequests(t *testing.T, at string, f func()) {
 	must(t, err)
 	defer unix.Kill(pid, unix.SIGCONT)
 	harness.Eventually(t, "the driver waits for a request", func() error {
-		must(t, unix.Kill(pid, unix.SIGSTOP))
-		call, err := os.ReadFile(fmt.Sprintf("/proc/%d/syscall", pid))
-		must(t, err)
-		if !strings.HasPrefix(string(call), fmt.Sprint(unix.SYS_READ, " ")) {
+		if call := stop(t, pid); !strings.HasPrefix(call, fmt.Sprint(unix.SYS_READ, " ")) {
 			must(t, unix.Kill(pid, unix.SIGCONT))
 			return fmt.Errorf("its system call is %s", call)
 		}
 		return nil
 	})
 	f()
+}
+
+// stop stops a process, and returns its line in /proc/PID/syscall. The signal first wakes it, and it counts as running until
+// it gets a processor.
+func stop(t *testing.T, pid int) string {
+	must(t, unix.Kill(pid, unix.SIGSTOP))
+	harness.Eventually(t, "the driver has stopped", func() error {
+		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+		must(t, err)
+		if !bytes.Contains(status, []byte("\nState:\tT")) {
+			return errors.New("its state is not T")
+		}
+		return nil
+	})
+	call, err := os.ReadFile(fmt.Sprintf("/proc/%d/syscall", pid))
+	must(t, err)
+	return string(call)
 }
 
 // limitLoop makes a loop device fail all requests beyond size bytes, or none if that is 0. The device ends with its last user.
