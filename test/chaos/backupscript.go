@@ -62,6 +62,7 @@ func backupOperations() []backupOperation {
 		{"prune-keys", 3, true, (*b).pruneKeys, nil},
 		{"relayout", 3, false, (*b).relayout, anyOf("copies", layouts...)},
 		{"replace-drive", 2, false, (*b).replaceFirstDrive, tier},
+		{"replace-in-outage", 0, false, (*b).replaceInOutage, nil},
 		{"remove-drive", 2, false, (*b).removeFirstDrive, tier},
 	}
 }

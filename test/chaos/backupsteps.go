@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/blob/upkeep"
+	"github.com/strakefs/strake/internal/core/api"
 	"github.com/strakefs/strake/internal/core/fsapi"
 	"github.com/strakefs/strake/internal/core/policy"
 	"github.com/strakefs/strake/internal/ops/admin"
@@ -93,9 +94,16 @@ func (b *backupSim) setLine() error {
 
 // outage makes the drives of the named tier unreachable for a while.
 func (b *backupSim) outage() error {
-	away := b.drivesOn(b.args["drive"])
+	return b.duringOutage(b.drivesOn(b.args["drive"]), func() error { return nil })
+}
+
+// duringOutage calls f at the start of an outage of some drives.
+func (b *backupSim) duringOutage(away []*simDrive, f func() error) error {
 	for _, d := range away {
 		d.setFault(offline, nil)
+	}
+	if err := f(); err != nil {
+		return err
 	}
 	time.Sleep(b.duration())
 	for _, d := range away {
@@ -166,6 +174,20 @@ func (b *backupSim) relayout() error {
 
 func (b *backupSim) replaceFirstDrive() error { return b.swapFirstDrive(b.replaceDrive) }
 func (b *backupSim) removeFirstDrive() error  { return b.swapFirstDrive(b.evacuateDrive) }
+
+// replaceInOutage starts to replace the first disk in the middle of an outage of that disk and the bucket. Both return.
+func (b *backupSim) replaceInOutage() error {
+	old := b.drivesOn("hot")[0]
+	by := b.newDrive(old.slot)
+	return b.duringOutage(append(b.drivesOn("cold"), old), func() (err error) {
+		time.Sleep(b.duration())
+		if _, err := b.store.Upkeep.Sweep(b.ctx); err != nil { // so that overwritten data counts as dead
+			return err
+		}
+		by.id, err = b.store.DriveManager.Replace(b.ctx, old.id, api.DriveReplace{Path: by.where, SameDisk: true}, 0)
+		return err
+	})
+}
 
 // swapFirstDrive moves the data of a drive of the named tier to a new one. As soon as the store lets the old one go, the
 // operator throws it away.

@@ -15,6 +15,9 @@ var pointGuards = map[string][]guard{
 	"blob/upkeep/completepoint.go": {
 		{"there is a point", "if «!own || !hotter» {", true, "backlog"},
 	},
+	"blob/upkeep/collect.go": {
+		{"a replacement keeps them too", "if «slices.ContainsFunc(s.Copies, mayBeRead)» {", false, "replace-in-outage"},
+	},
 	"blob/upkeep/collectpoint.go": {
 		{"its bytes stay", "c.Readable() && «gc.points.needs(c.Tier, meta.Seq(gc.lag.deathOf(s.ID)))»", false, "backlog"},
 	},
