@@ -6,7 +6,7 @@
 // The package also lists the addresses at which other machines can reach this one. Any host can answer a
 // multicast query, so callers must authenticate the servers that they find.
 //
-// Announce and Find start goroutines in the dnssd library, and return when those have ended.
+// Announce and Find start goroutines in the dnssd library. Those that probe for a name or announce it may outlive the call by seconds.
 package discovery
 
 import (
@@ -116,6 +116,9 @@ func announce(ctx context.Context, address string, c dnssd.Config) error {
 	}
 	if err == nil {
 		err = r.Respond(ctx)
+		// Respond reads its list of services last without its mutex. A probe after a conflict, which a change of address can
+		// cause, may outlive it and write that list. This call removes nothing, but takes the mutex, and so orders the two.
+		r.Remove(nil)
 	}
 	if ctx.Err() != nil {
 		return nil
