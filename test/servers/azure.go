@@ -3,6 +3,7 @@ package servers
 import (
 	"fmt"
 	"net"
+	"os"
 	"path/filepath"
 	"testing"
 
@@ -33,9 +34,24 @@ func Azure(t testing.TB) *AzureServer {
 		Key: "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==",
 	}
 	s.ConnectionString = s.connection(s.Endpoint)
-	start(t, port, node, script, "--blobHost", host(), "--blobPort", port,
+	start(t, port, node, "--require", withoutGC(t, script), script, "--blobHost", host(), "--blobPort", port,
 		"--inMemoryPersistence", "--silent", "--skipApiVersionCheck", "--disableTelemetry")
 	return s
+}
+
+// withoutGC returns a module that postpones the garbage collection of the Azurite in script by a day. It would run every ten
+// minutes, take quadratic time, and answer no request meanwhile. Azurite has no option for it.
+func withoutGC(t testing.TB, script string) string {
+	t.Helper()
+	module := filepath.Join(t.TempDir(), "without-gc.cjs")
+	text := fmt.Sprintf(`const constants = require(%q);
+if (!constants.DEFAULT_GC_INTERVAL_MS) throw new Error("Azurite has no DEFAULT_GC_INTERVAL_MS any more");
+constants.DEFAULT_GC_INTERVAL_MS = 24 * 60 * 60 * 1000;
+`, filepath.Join(filepath.Dir(script), "utils", "constants.js"))
+	if err := os.WriteFile(module, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return module
 }
 
 // connection is the connection string of an endpoint.
