@@ -80,6 +80,14 @@ func deadDiskRig(t *testing.T) (r *rig, dead, fresh, bucket *blobtest.Drive) {
 	return r, dead, fresh, bucket
 }
 
+// hasNewerPoint reports whether the bucket has a point after that of deadDiskRig.
+func (r *rig) hasNewerPoint() bool {
+	r.t.Helper()
+	points, err := r.meta.CompletePoints(r.t.Context(), "cold")
+	r.must(err)
+	return len(points) > 0 && points[len(points)-1].Seq > 0
+}
+
 // D34: a dead segment that only the absence of the bucket makes unreadable stays, if the bucket's complete point needs it.
 func TestReplaceKeepsTheCompletePoint(t *testing.T) {
 	r, dead, fresh, bucket := deadDiskRig(t)
@@ -92,6 +100,9 @@ func TestReplaceKeepsTheCompletePoint(t *testing.T) {
 	j := r.waitsFor(mend, new(int), upkeep.JobReplace, dead.Info().ID.String(), fresh.Info().ID.String())
 	if j.State != job.Done || r.on(dead) != 0 || kept != 1 {
 		t.Errorf("the job is %v, with %d parts on the old disk, and %d in the absent bucket: %s", j.State, r.on(dead), kept, j.Err)
+	}
+	if r.on(bucket) != 1 && !r.hasNewerPoint() {
+		t.Error("the bucket has neither the segment nor a point that does without it")
 	}
 	if j.Progress.Done > 1 {
 		t.Errorf("one segment counts as %d", j.Progress.Done)
@@ -132,9 +143,8 @@ func TestReplaceMovesTheCompletePoint(t *testing.T) {
 	if j.State != job.Done || r.on(dead) != 0 {
 		t.Errorf("the job is %v, with %d parts on the old disk: %s", j.State, r.on(dead), j.Err)
 	}
-	points, err := r.meta.CompletePoints(r.t.Context(), "cold")
-	if err != nil || len(points) == 0 || points[len(points)-1].Seq == 0 {
-		t.Errorf("the bucket has no newer point: %+v, %v", points, err)
+	if !r.hasNewerPoint() {
+		t.Error("the bucket has no newer point")
 	}
 }
 
