@@ -163,6 +163,8 @@ func (s *Shipper) updateProgress(p *driveState) {
 // updateLacks follows updateProgress, and sets p.lacks. REQUIRES logMu.
 func (s *Shipper) updateLacks(p *driveState) {
 	switch i := groupAfter(s.groups, p.seq); {
+	case s.base != nil && i < len(s.groups) && p.hasUpTo(s.epoch, s.groups[i].first): // it has a part of that group
+		p.lacks = max(p.lacks, s.groups[i].oldest)
 	case s.base != nil && i < len(s.groups) && p.hasUpTo(s.epoch, s.groups[i].first-1):
 		p.lacks = s.groups[i].oldest
 	case s.base != nil && p.hasUpTo(s.epoch, s.lastShipped()):

@@ -92,7 +92,10 @@ func (s *Shipper) mergePending() (run batchRun, merged int) {
 		return s.pending, 0
 	}
 	parts := append(s.mergeable[len(s.mergeable)-merged:len(s.mergeable):len(s.mergeable)], s.pending)
-	run = batchRun{first: parts[0].first, last: s.pending.last, stamp: s.pending.stamp, size: total, routine: true}
+	run = batchRun{
+		first: parts[0].first, since: parts[0].since, oldest: parts[0].oldest,
+		last: s.pending.last, stamp: s.pending.stamp, size: total, routine: true,
+	}
 	for _, p := range parts {
 		run.batches, run.routine = append(run.batches, p.batches...), run.routine && p.routine
 	}
@@ -101,11 +104,16 @@ func (s *Shipper) mergePending() (run batchRun, merged int) {
 
 // appendGroup adds a sealed group to the log, in place of the groups merged into it. REQUIRES logMu.
 func (s *Shipper) appendGroup(id blobID, run batchRun, merged int, blob []byte) {
+	for _, p := range s.drives {
+		if p.hasUpTo(s.epoch, s.lastShipped()) { // it lacks only the last part of a merged group, whose age is not kept
+			p.lagSince, p.lacks = s.pending.since, s.pending.oldest
+		}
+	}
 	n, size := len(s.groups)-merged, int64(len(blob))
 	for _, g := range s.groups[n:] {
 		s.groupBytes -= g.size
 	}
-	s.groups = append(s.groups[:n], storedGroup{id, size, run.stamp, s.pending.since, s.pending.oldest, run.routine})
+	s.groups = append(s.groups[:n], storedGroup{id, size, run.stamp, run.since, run.oldest, run.routine})
 	s.cache[id] = blob
 	s.mergeable = append(s.mergeable[:len(s.mergeable)-merged], run)
 	s.groupBytes += size

@@ -90,6 +90,36 @@ func TestSlowDriveDelaysNoOther(t *testing.T) {
 	}
 }
 
+// Small groups are merged while a drive still lacks them. That must not make its copy look newer.
+func TestLagOfADriveThatLacksAMergedGroup(t *testing.T) {
+	for earlier := range 4 { // it has none, or some, of the parts
+		besideSlow(t, "bucket", Options{}, func(t *testing.T, w *world, s *Shipper, slow *throttled) {
+			for range earlier {
+				w.commits(1)
+				later(time.Minute)
+			}
+			slow.rate.Store(1)
+			has, stalled := w.last(), time.Now()
+			w.commits(1)
+			first, _ := engineStamp(t.Context(), w.e, w.last())
+			for i := range 5 {
+				later(20 * time.Second)
+				w.commits(2 << i) // so that it is merged with all before
+			}
+			later(20 * time.Second)
+			if d := s.Status().Drives[0]; d.Seq != has || d.Lacks != first || d.Lag != time.Since(stalled) {
+				t.Errorf("after %d groups: it has batch %d, lacks %v and lags by %v; want %d, %v and %v",
+					earlier, d.Seq, d.Lacks, d.Lag, has, first, time.Since(stalled))
+			}
+			slow.rate.Store(1 << 30)
+			later(time.Hour)
+			if d := s.Status().Drives[0]; d.Seq != w.last() || d.Lacks != 0 || d.Lag != 0 {
+				t.Errorf("after %d groups: at the end its status is %+v", earlier, d)
+			}
+		})
+	}
+}
+
 // fill commits about so many incompressible MiB, outside the world's states.
 func (w *world) fill(mib int) {
 	for i := range mib {

@@ -192,7 +192,7 @@ type storedGroup struct {
 	blobID
 	size    int64
 	stamp   clock.Stamp // of its last batch; 0: not known
-	since   time.Time   // when the first batch came that no earlier group had; zero: not known
+	since   time.Time   // when its first batch came; zero: not known
 	oldest  clock.Stamp // of that batch; 0: not known
 	routine bool        // as in batchRun
 }
