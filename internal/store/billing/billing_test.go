@@ -1,8 +1,11 @@
 package billing
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/kv/mem"
@@ -11,6 +14,7 @@ import (
 	objectmem "github.com/strakefs/strake/internal/backend/object/mem"
 	"github.com/strakefs/strake/internal/backend/object/provider"
 	"github.com/strakefs/strake/internal/core/api"
+	"github.com/strakefs/strake/internal/core/clock"
 	"github.com/strakefs/strake/internal/core/clock/clocktest"
 	"github.com/strakefs/strake/internal/core/config"
 	"github.com/strakefs/strake/internal/core/price"
@@ -72,6 +76,50 @@ func TestLedger(t *testing.T) {
 	put("s3://b/drive", 2, 1)
 	must(l.save(t.Context()))
 	puts(2)
+}
+
+// A change before CatchUp causes no save after it, although the copy of that change makes requests.
+func TestCatchUpLeavesNothingDue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		must := func(err error) {
+			t.Helper()
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		e, err := mem.Open(mem.Options{})
+		must(err)
+		defer e.Close()
+		m, err := meta.Open(t.Context(), e, meta.Options{})
+		must(err)
+		l := NewLedger(NewMeter(""), m, e.LastSeq, clock.Real)
+		s, err := objectmem.New(objectmem.Options{}).Open(provider.Options{Counts: l.meter.Counts("s3://b")})
+		must(err)
+		ctx, cancel := context.WithCancel(t.Context())
+		done := make(chan error)
+		go func() { done <- l.Run(ctx) }()
+		defer func() { cancel(); must(errors.Join(<-done, s.Close())) }()
+		synctest.Wait()
+		savesNow := func() bool {
+			before := e.LastSeq()
+			time.Sleep(2 * saveInterval)
+			return e.LastSeq() != before
+		}
+
+		must(m.PutSetting(ctx, "first", []byte("1")))
+		l.CatchUp(ctx)
+		for range fewRequests {
+			_, err := object.PutBytes(ctx, s, "key", nil, object.Condition{})
+			must(err)
+		}
+		if savesNow() {
+			t.Error("the counts were saved after CatchUp, without a further change")
+		}
+		must(m.PutSetting(ctx, "second", []byte("1")))
+		if !savesNow() {
+			t.Error("the counts were not saved after a further change")
+		}
+	})
 }
 
 func TestBucketOf(t *testing.T) {

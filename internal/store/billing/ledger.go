@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/strakefs/strake/internal/backend/kv"
@@ -57,6 +58,7 @@ type Ledger struct {
 	meta    *meta.Store
 	lastSeq func() kv.Seq
 	clock   clock.Clock
+	seen    atomic.Uint64 // the kv.Seq up to which changes have had their chance to cause a save
 
 	mu      sync.Mutex
 	taken   map[string]api.BucketCounts // the meter's totals at the last collectLocked; guarded by mu
@@ -171,13 +173,16 @@ const (
 	manyBytes    = 16 << 20
 )
 
-// CatchUp saves the counts now if Run would save them after the next change of the metadata. After a failure
-// they remain for the next save.
+// CatchUp saves the counts now if Run would save them after the next change of the metadata. Earlier changes then cause no further
+// save. After a failure the counts remain for the next one.
 func (l *Ledger) CatchUp(ctx context.Context) {
 	if l.due(true, saveInterval) {
 		_ = l.save(ctx)
 	}
+	l.markSeen()
 }
+
+func (l *Ledger) markSeen() { l.seen.Store(uint64(l.lastSeq())) }
 
 // due reports whether to save. changed: the metadata has just been changed. age is the time since the last save.
 func (l *Ledger) due(changed bool, age time.Duration) bool {
@@ -202,8 +207,8 @@ func (l *Ledger) Run(ctx context.Context) error {
 	if l.Shared != nil {
 		saved = l.clock.Now()
 	}
-	for seq := l.lastSeq(); clock.Sleep(ctx, clock.Aligned(l.clock), pollInterval) == nil; seq = l.lastSeq() {
-		changed := l.lastSeq() != seq && (l.Shared == nil || l.Shared.DurableSeq() < l.lastSeq())
+	for l.markSeen(); clock.Sleep(ctx, clock.Aligned(l.clock), pollInterval) == nil; l.markSeen() {
+		changed := l.lastSeq() != kv.Seq(l.seen.Load()) && (l.Shared == nil || l.Shared.DurableSeq() < l.lastSeq())
 		if now := l.clock.Now(); l.due(changed, now.Sub(saved).Abs()) {
 			_, saved = l.save(ctx), now // failures of the metadata are reported elsewhere
 		}
