@@ -31,7 +31,7 @@ func (g *gauge) level(part int) float64 {
 	return sorted[len(sorted)/2]
 }
 
-// judge returns a table of the gauges' levels, and an error that names those which still grow.
+// judge returns a table of the gauges' levels, and an error that names those which still grow, with their samples.
 func judge(gauges []*gauge) (table string, err error) {
 	var growing []string
 	table = fmt.Sprintf("%-26s%8s%8s%8s%8s%8s\n", "median of quarter", "1", "2", "3", "4", "peak")
@@ -46,7 +46,7 @@ func judge(gauges []*gauge) (table string, err error) {
 		table += fmt.Sprintf("%8.0f\n", slices.Max(g.samples))
 		before, last := g.level(parts-2), g.level(parts-1)
 		if last-before > max(g.noise, tolerance*before) {
-			growing = append(growing, g.name)
+			growing = append(growing, fmt.Sprintf("%s %.0f", g.name, g.samples))
 		}
 	}
 	if growing != nil {
