@@ -31,9 +31,6 @@ const (
 	samplesPerTick = 4
 	// aftermath is how long a program may take to meet an error that a kill has left: PostgreSQL does at its next checkpoint.
 	aftermath = time.Minute
-	// quickRestart is the longest restart that the laptop must not notice. Its mount waits seven seconds for the server,
-	// and tries to connect once a second.
-	quickRestart = 5 * time.Second
 	// stuck is how long one step of a program may take.
 	stuck = 10 * time.Minute
 )
@@ -42,34 +39,6 @@ const (
 type program struct {
 	name  string
 	pause time.Duration
-}
-
-// excuses holds the latest events after which the manual lets a program fail. Safe for concurrent use.
-type excuses struct {
-	kill, slowRestart atomic.Pointer[time.Time] // nil: there has been none
-}
-
-// of returns the event that explains the error of a round, or "".
-func (e *excuses) of(p program, began time.Time, err error) string {
-	recent := func(event *time.Time) bool { return event != nil && began.Sub(*event) <= aftermath }
-	switch {
-	case recent(e.kill.Load()): // an error is how a program hears of lost writes
-		return "a kill"
-	case recent(e.slowRestart.Load()) && p.name == "laptop" && strings.Contains(err.Error(), "Host is down"):
-		return "a slow restart"
-	}
-	return ""
-}
-
-// watchRestart notes a restart as soon as it is slow, and again at its end.
-func (e *excuses) watchRestart() (end func()) {
-	note := func() { e.slowRestart.Store(new(time.Now())) }
-	slow := time.AfterFunc(quickRestart, note)
-	return func() {
-		if !slow.Stop() {
-			note()
-		}
-	}
 }
 
 func TestSoak(t *testing.T) {
@@ -86,7 +55,8 @@ func TestSoak(t *testing.T) {
 		h.must(h.step(p, "setup", 0))
 	}
 
-	var excused excuses
+	var killed atomic.Pointer[time.Time] // when the server was last killed
+	killed.Store(&time.Time{})
 	var working sync.WaitGroup
 	ctx, stop := context.WithCancel(t.Context())
 	t.Cleanup(func() { // after a failure, programs may wait for the server
@@ -96,9 +66,9 @@ func TestSoak(t *testing.T) {
 		working.Wait()
 	})
 	for _, p := range programs {
-		working.Go(func() { h.work(ctx, p, &excused) })
+		working.Go(func() { h.work(ctx, p, &killed) })
 	}
-	gauges := h.disturb(tick, &excused)
+	gauges := h.disturb(tick, &killed)
 	stop()
 	working.Wait()
 
@@ -120,8 +90,9 @@ func (h *home) step(p program, step string, round int) error {
 	return nil
 }
 
-// work repeats a program until ctx ends. A round may fail only with an excuse, and a verification never.
-func (h *home) work(ctx context.Context, p program, excused *excuses) {
+// work repeats a program until ctx ends. A kill of the server may fail the rounds up to its aftermath, since
+// that is how a program hears of lost writes. Restarts and outages may fail none, and nothing may fail a verification.
+func (h *home) work(ctx context.Context, p program, killed *atomic.Pointer[time.Time]) {
 	round := 1
 	for ; ctx.Err() == nil; round++ {
 		began := time.Now()
@@ -129,13 +100,11 @@ func (h *home) work(ctx context.Context, p program, excused *excuses) {
 			h.Error(err)
 			return
 		}
-		if err := h.step(p, "work", round); err != nil {
-			event := excused.of(p, began, err)
-			if event == "" {
-				h.Error(err)
-				return
-			}
-			h.Logf("after %s: %.100q", event, err)
+		if err := h.step(p, "work", round); err != nil && began.Sub(*killed.Load()) > aftermath {
+			h.Error(err)
+			return
+		} else if err != nil {
+			h.Logf("after a kill: %.100q", err)
 		}
 		select {
 		case <-ctx.Done():
@@ -146,7 +115,7 @@ func (h *home) work(ctx context.Context, p program, excused *excuses) {
 }
 
 // disturb causes the restarts and outages of a whole run, and returns the samples that it has taken meanwhile.
-func (h *home) disturb(tick time.Duration, excused *excuses) []*gauge {
+func (h *home) disturb(tick time.Duration, killed *atomic.Pointer[time.Time]) []*gauge {
 	const (
 		restartPeriod = 3 * samplesPerTick
 		outagePeriod  = int(outageEvery * samplesPerTick)
@@ -185,10 +154,9 @@ func (h *home) disturb(tick time.Duration, excused *excuses) []*gauge {
 		if n%restartPeriod != 0 || n > lastRestart*samplesPerTick {
 			continue
 		}
-		restarted := excused.watchRestart()
 		if n/restartPeriod%2 == 0 {
 			log("the server is killed")
-			excused.kill.Store(new(time.Now()))
+			killed.Store(new(time.Now()))
 		} else {
 			log("the server restarts")
 			h.must(h.server.Signal(syscall.SIGUSR2))
@@ -196,7 +164,6 @@ func (h *home) disturb(tick time.Duration, excused *excuses) []*gauge {
 			h.must(h.server.Stop()) // for its exit status
 		}
 		h.must(h.server.Restart(h.serve()))
-		restarted()
 		if out, err := h.command("flush").CombinedOutput(); err != nil { // it reports a loss once, and the last flush must have none
 			log(string(out))
 		}
