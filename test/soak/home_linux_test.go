@@ -35,7 +35,8 @@ type home struct {
 }
 
 // configuration shortens all that keeps dead data, so that it comes and goes many times. The memory limit has the caches
-// full within minutes: one that still fills looks like a leak.
+// full within minutes: one that still fills looks like a leak. What was deleted during an outage stays on that drive until
+// the next orphan sweep, which must come soon: otherwise it is there in about half of the samples, and decides their median.
 func configuration(tick time.Duration) string {
 	return fmt.Sprintf(`memory.limit = "256MiB"
 cache.metadata = "8MiB"
@@ -45,7 +46,7 @@ tiering = {min_age = %[1]q, upload_age = %[2]q}
 gc = {delay = %[1]q, interval = %[2]q, defrag_after = %[1]q}
 backup = {keep = %[3]q, checkpoint = "8MiB"}
 scrub.shallow = %[4]q
-jobs.orphans = %[4]q
+jobs.orphans = %[1]q
 `, tick, max(tick/4, time.Second), 2*tick, 5*tick)
 }
 
