@@ -56,10 +56,10 @@ nightly: build ## what is too long for CI: race-built servers, a rolling upgrade
 	@tools/test nightly
 
 # With CI=true, a missing program fails the soak instead of skipping it.
-soak: build ## an hour of real programs on a disk, a NAS and a bucket, with restarts and outages (LENGTH=20m for less); needs root
+soak: build ## 90 minutes of real programs on a disk, a NAS and a bucket, with restarts and outages (LENGTH=20m for less); needs root
 	@tools/needs acceptance
 	@tools/needs test
-	CI=true STRAKE_BIN_SHIPPED=$(abspath $(BIN)) CGO_ENABLED=0 $(GO) test -trimpath -count=1 -v -timeout 0 -run '^TestSoak$$' ./test/soak -length $(or $(LENGTH),1h)
+	CI=true STRAKE_BIN_SHIPPED=$(abspath $(BIN)) CGO_ENABLED=0 $(GO) test -trimpath -count=1 -v -timeout 0 -run '^TestSoak$$' ./test/soak -length $(or $(LENGTH),90m)
 
 long: build ## the long campaigns: crash points, kill -9, random histories
 	STRAKE_LONG=1 $(GO) test -timeout 6h -v ./test/... 

@@ -16,17 +16,17 @@ import (
 	"github.com/strakefs/strake/test/harness"
 )
 
-var length = flag.Duration("length", 0, "how long the programs work; in much less than an hour, not everything levels off")
+var length = flag.Duration("length", 0, "how long the programs work; in less than 90 minutes, not everything levels off")
 
 //go:embed programs.sh
 var programsScript string
 
 const (
 	// ticks is the number of steps of a run. All periods are in ticks, so that a short run has as many cycles as a long one.
-	ticks = 60
+	ticks = 90
 	// lastRestart is the tick after which the server stays up: a restart would hide a leak.
 	lastRestart = 18
-	// outageEvery has each of the four outages once in each quarter of the run.
+	// outageEvery has three outages of the NAS and three of the bucket in each quarter of the run.
 	outageEvery    = 3.75
 	samplesPerTick = 4
 	// aftermath is how long a program may take to meet an error that a kill has left: PostgreSQL does at its next checkpoint.
