@@ -37,6 +37,8 @@ func openSmallStore(t *testing.T, rules string, trashGivesWay bool, change ...fu
 	root, cfg := t.TempDir(), config.Default()
 	cfg.Data.Dir, cfg.Volume.Policy, cfg.GC.TrashGivesWay = filepath.Join(root, "data"), rules, trashGivesWay
 	cfg.Drives = []config.Drive{{Name: "a", Path: filepath.Join(root, "a"), Tier: "hot", Quota: 16 << 20}, {Name: "b", Path: filepath.Join(root, "b"), Tier: "cold"}}
+	// In a slow run, the periodic collection would merge the small segments, and its output would take a tenth of the store.
+	cfg.GC.Interval = 24 * time.Hour
 	for _, fn := range change {
 		fn(&cfg)
 	}
