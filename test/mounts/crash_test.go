@@ -54,8 +54,9 @@ func TestCrashKeepsSmallChanges(t *testing.T) {
 }
 
 // Large writes are not logged. Their programs get errors, and the kernel forgets their pages (D6).
+//
+// It is not parallel. Each program that another test starts closes its copies of these descriptors, and a close may store the file.
 func TestCrashReportsLostWrites(t *testing.T) {
-	t.Parallel()
 	s := newSite(t, "")
 	lost := make([]byte, 256<<10)
 	rand.Read(lost)
