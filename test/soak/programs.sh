@@ -89,17 +89,21 @@ sqlite)
 postgres)
 	export PGDATA=$dir PGHOST=127.0.0.1 PGDATABASE=postgres
 	pg() { setpriv --reuid=nobody --regid=nogroup --clear-groups env -C / "$POSTGRES/$1" "${@:2}"; }
+	# Its log says why it has stopped. It lies outside the mount, which may be that reason.
+	log=$ACKED/log
+	trap '(($? == 0)) || tail -n 20 "$log" >&2' EXIT
 	sql() { pg psql -Atq -v ON_ERROR_STOP=1 -c "$1"; }
 	# ask QUERY starts it if need be: after a kill of the server it may stop at any time, and then recovers from its log.
 	ask() {
 		for ((i = 0; i < 120; i++)); do
 			sql "$1" && return
-			pg pg_ctl start -s -l "$dir/log" -o '-c unix_socket_directories= -c shared_buffers=8MB -c checkpoint_timeout=30s -c log_checkpoints=off -c min_wal_size=4MB -c max_wal_size=16MB' >&2 || sleep 1
+			pg pg_ctl start -s -l "$log" -o '-c unix_socket_directories= -c shared_buffers=8MB -c checkpoint_timeout=30s -c log_checkpoints=off -c min_wal_size=4MB -c max_wal_size=16MB' >&2 || sleep 1
 		done
-		tail "$dir/log" >&2 && return 1
+		return 1
 	}
 	setup() {
 		install -d -o nobody -m 700 "$dir"
+		install -o nobody /dev/null "$log"
 		pg initdb --auth=trust --data-checksums --wal-segsize=1
 		ask 'SELECT 1'
 		pg pgbench --initialize --quiet
