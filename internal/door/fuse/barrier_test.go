@@ -320,6 +320,45 @@ func TestWaitingCloseEndsWithItsProgram(t *testing.T) {
 	}
 }
 
+// PostgreSQL asks its checkpointer for a checkpoint with SIGINT, and panics if close fails.
+func TestWaitingCloseOfADaemonOutlastsCaughtSignals(t *testing.T) {
+	for _, c := range []struct {
+		handler string
+		signal  unix.Signal
+		want    string
+	}{
+		{"sub {}", unix.SIGINT, "exit status 0"},
+		{"sub {}", unix.SIGTERM, "exit status 0"},
+		{"'DEFAULT'", unix.SIGTERM, "signal: terminated"},
+	} {
+		fs := newWatchedFS()
+		var waiting atomic.Bool
+		stored := make(chan struct{})
+		fs.onFlush = func(ctx context.Context) error {
+			waiting.Store(true)
+			select {
+			case <-stored:
+			case <-ctx.Done():
+			}
+			return ctx.Err()
+		}
+		script := `$SIG{INT} = $SIG{TERM} = ` + c.handler + `; open F, ">", shift; exit !close F`
+		cmd := exec.Command("perl", "-e", script, mountFS(t, fs, nil).Dir()+"/f")
+		cmd.SysProcAttr = &unix.SysProcAttr{Setsid: true}
+		must(t, cmd.Start())
+		harness.Until(t, "close waits", waiting.Load)
+		must(t, cmd.Process.Signal(c.signal))
+		if c.handler == "sub {}" {
+			time.Sleep(3 * killPoll)
+			close(stored)
+		}
+		awaitExit(t, cmd)
+		if cmd.Wait(); cmd.ProcessState.String() != c.want {
+			t.Errorf("%v with the handler %s: %v, want %s", c.signal, c.handler, cmd.ProcessState, c.want)
+		}
+	}
+}
+
 // openableRoot lets a test call syncfs(2) on the hook. sync(2) takes the same path, but would disturb other tests.
 type openableRoot struct{ fuse.RawFileSystem }
 

@@ -399,6 +399,10 @@ func (r *raw) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 		return fuse.Status(f.pageErrno.Swap(0))
 	}
 	if fsapi.KindOf(err) == fsapi.Interrupted { // many programs take EINTR from close(2) for a success
+		if !r.conn.Cancelled() {
+			r.log.Warn("a program was asked to end while its close waited for storage: close fails, and the data is stored later",
+				"inode", f.ino, "caller", caller(&in.InHeader))
+		}
 		return fuse.EIO
 	}
 	return r.status("flush", &in.InHeader, err)

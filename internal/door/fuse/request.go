@@ -64,7 +64,6 @@ type killableCtx struct {
 	interrupted     <-chan struct{}
 	pid             uint32
 	closing         bool // the call is close(2), which abandonsClose also ends
-	blindPolls      int  // polls since the INTERRUPT of a caller without a pid; used by poll only
 
 	mu    sync.Mutex
 	done  chan struct{} // nil until Done is called; guarded by mu
@@ -97,7 +96,7 @@ func (c *killableCtx) Err() error {
 }
 
 func (c *killableCtx) poll() {
-	over := c.Context.Err() != nil || chans.IsClosed(c.interrupted) && Dying(c.pid) || c.closing && c.closeAbandoned()
+	over := c.Context.Err() != nil || chans.IsClosed(c.interrupted) && Dying(c.pid) || c.closing && abandonsClose(c.pid)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
@@ -107,18 +106,6 @@ func (c *killableCtx) poll() {
 	default:
 		c.timer.Reset(killPoll)
 	}
-}
-
-// closeAbandoned is abandonsClose for any caller. The signals of one outside this PID namespace cannot be read, so
-// any signal ends its wait, but only if that lasts long enough to be an outage.
-func (c *killableCtx) closeAbandoned() bool {
-	if c.pid != 0 {
-		return abandonsClose(c.pid)
-	}
-	if chans.IsClosed(c.interrupted) {
-		c.blindPolls++
-	}
-	return time.Duration(c.blindPolls)*killPoll > 10*time.Second
 }
 
 func (c *killableCtx) end() {
@@ -166,10 +153,18 @@ func signalSet(hex string) uint64 {
 // abandonsClose reports whether a thread should stop waiting in close(2). That is so if it was asked to end, even if it
 // catches the signal, as rsync does. It is also so if it exits with a failure, when the kernel sends no INTERRUPT.
 // A successful exit must wait, because of 'program >file && rm source'.
+//
+// A daemon that catches the signal must wait too: it goes on, or shuts down in order. PostgreSQL requests checkpoints
+// and cancels queries with SIGINT, and panics if close fails. Each of its processes leads a session (setsid(2)).
 func abandonsClose(pid uint32) bool {
+	if pid == 0 { // it is outside this PID namespace, so a harmless signal looks like any other
+		return false
+	}
 	const endRequests uint64 = 1<<(syscall.SIGINT-1) | 1<<(syscall.SIGTERM-1)
 	status, _ := statusOf(pid)
-	return deliverableSignals(status)&endRequests != 0 || exitsWithFailure(pid)
+	askedToEnd := deliverableSignals(status)&endRequests != 0
+	isDaemon := status["NSsid"] == status["NStgid"]
+	return askedToEnd && !isDaemon || exitsWithFailure(pid)
 }
 
 // exitsWithFailure reports whether a thread has begun to exit by a signal, or with a code other than 0.
