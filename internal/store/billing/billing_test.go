@@ -103,6 +103,7 @@ func TestCatchUpLeavesNothingDue(t *testing.T) {
 		savesNow := func() bool {
 			before := e.LastSeq()
 			time.Sleep(2 * saveInterval)
+			synctest.Wait() // a poll is due at the same instant, and must not overlap the next change
 			return e.LastSeq() != before
 		}
 
